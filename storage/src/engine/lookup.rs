@@ -162,6 +162,47 @@ struct HeadTexts {
     texts: Vec<u32>,
 }
 
+impl HeadTexts {
+    /// Flags the texts that `series`, or all series, have in `range`. Returns `None` if the head was rebuilt meanwhile.
+    fn mark(
+        &self,
+        key: &LookupKey,
+        state: &mut MutexGuard<'_, State>,
+        series: Option<&[u32]>,
+        range: TimeRange,
+        marks: &mut [bool],
+    ) -> Option<()> {
+        let selected = match series {
+            Some([]) => return Some(()),
+            Some(series) => Some(labels_among(state, series, range)?),
+            None => None,
+        };
+
+        let asked = key.name.as_deref().and_then(|name| state.head.index.name_position(name));
+        let mut pace = Pace::default();
+        for (at, &text) in self.texts.iter().enumerate() {
+            // A value has one label, and a name those of all its values.
+            let (name, positions) = match asked {
+                Some(name) => (name, at..at + 1),
+                None => (at, 0..state.head.index.name(at).1.len()),
+            };
+            let mark = &mut marks[text as usize];
+            for position in positions {
+                if *mark {
+                    break;
+                }
+                pace.visit(state)?;
+                let label = state.head.index.name(name).1[position];
+                *mark = match &selected {
+                    Some(selected) => selected.get(label as usize) == Some(&true),
+                    None => has_samples(state, &mut pace, label, range)?,
+                };
+            }
+        }
+        Some(())
+    }
+}
+
 /// The cached label names or values of a block.
 struct CachedBlock {
     block: Weak<block::Reader>,
@@ -189,8 +230,8 @@ pub(super) struct CachedTexts {
 }
 
 impl CachedTexts {
-    /// Flags the label names or values that a shard's in-memory series have in the query's time range. Returns `None` if
-    /// the head was rebuilt meanwhile, so that the call must be repeated.
+    /// Flags the label names or values that a shard's in-memory series have in the query's time range. Starts again if the
+    /// head is rebuilt meanwhile.
     fn mark_head(
         &mut self,
         key: &LookupKey,
@@ -198,46 +239,23 @@ impl CachedTexts {
         state: &mut MutexGuard<'_, State>,
         range: TimeRange,
         marks: &mut Vec<bool>,
-    ) -> Option<Result<()>> {
-        if !state.head.may_overlap(range) {
-            return Some(Ok(()));
-        }
+    ) -> Result<()> {
+        while state.head.may_overlap(range) {
+            if self.number_head_texts(key, shard, state).is_none() {
+                continue;
+            }
+            let head_texts = &self.heads[usize::from(shard.0)];
+            marks.resize(self.texts.ends.len(), false);
+            if head_texts.texts.iter().all(|&text| marks[text as usize]) {
+                break;
+            }
 
-        self.number_head_texts(key, shard, state)?;
-        let texts = &self.heads[usize::from(shard.0)].texts;
-        marks.resize(self.texts.ends.len(), false);
-        if texts.iter().all(|&text| marks[text as usize]) {
-            return Some(Ok(()));
-        }
-
-        let selected = match matching_series(&key.selectors, &state.head.index) {
-            Ok(Some(series)) if series.is_empty() => return Some(Ok(())),
-            Ok(Some(series)) => Some(labels_among(state, &series, range)?),
-            Ok(None) => None,
-            Err(error) => return Some(Err(error)),
-        };
-        let asked = key.name.as_deref().and_then(|name| state.head.index.name_position(name));
-        let mut pace = Pace::default();
-        for (at, &text) in texts.iter().enumerate() {
-            // A value has one label, and a name those of all its values.
-            let (name, positions) = match asked {
-                Some(name) => (name, at..at + 1),
-                None => (at, 0..state.head.index.name(at).1.len()),
-            };
-            let mark = &mut marks[text as usize];
-            for position in positions {
-                if *mark {
-                    break;
-                }
-                pace.visit(state)?;
-                let label = state.head.index.name(name).1[position];
-                *mark = match &selected {
-                    Some(selected) => selected.get(label as usize) == Some(&true),
-                    None => has_samples(state, &mut pace, label, range)?,
-                };
+            let series = matching_series(&key.selectors, &state.head.index)?;
+            if head_texts.mark(key, state, series.as_deref(), range, marks).is_some() {
+                break;
             }
         }
-        Some(Ok(()))
+        Ok(())
     }
 
     /// Interns the texts that a head has gained since the last query. Returns `None` if it was rebuilt meanwhile.
@@ -421,11 +439,7 @@ impl Engine {
         if range.min <= range.max {
             for shard in self.wanted(query.shards.as_ref()) {
                 let (head, blocks) = self.view_shard(shard, range, |state| {
-                    loop {
-                        if let Some(marked) = found.mark_head(key, shard.number, state, range, &mut marks) {
-                            return marked;
-                        }
-                    }
+                    found.mark_head(key, shard.number, state, range, &mut marks)
                 });
                 head?;
                 for block in blocks.iter() {

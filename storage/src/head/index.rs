@@ -256,8 +256,7 @@ impl Index {
     }
 
     pub fn value(&self, number: u32) -> &str {
-        let (_, value) = labels::Pairs::new(self.label(number)).next().expect("BUG: a label without a value");
-        std::str::from_utf8(value).expect("BUG: a label is not UTF-8")
+        self.pair(number).1
     }
 
     /// Returns the process-unique id of this index. Slots and label numbers are stable for the lifetime of the index.
