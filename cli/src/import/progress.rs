@@ -5,6 +5,7 @@ use common::terminal::escaped;
 use common::time::print_rfc3339;
 use std::fmt::Arguments;
 use std::io::{IsTerminal, Write, stderr};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Minimum time between updates on a terminal, and between lines elsewhere.
@@ -25,6 +26,28 @@ pub fn note(text: Arguments) {
 
 pub fn warn(text: Arguments) {
     note(format_args!("warning: {text}"));
+}
+
+/// Warns, unless the last such warning was the same and is recent. Many connections fail at once for one reason.
+pub fn warn_unless_repeated(text: String) {
+    static LAST: Mutex<LastWarning> = Mutex::new(LastWarning(None));
+    if LAST.lock().unwrap_or_else(PoisonError::into_inner).replace(&text, Instant::now()) {
+        warn(format_args!("{text}"));
+    }
+}
+
+/// The text of the last warning that was shown, and its time.
+struct LastWarning(Option<(String, Instant)>);
+
+impl LastWarning {
+    /// Records `text` and returns `true` if it is due to be shown.
+    fn replace(&mut self, text: &str, now: Instant) -> bool {
+        let is_due = self.0.as_ref().is_none_or(|(last, shown)| last != text || now >= *shown + INTERVAL_LOG);
+        if is_due {
+            self.0 = Some((text.to_owned(), now));
+        }
+        is_due
+    }
 }
 
 /// A line that is overwritten on a terminal, and repeated occasionally elsewhere.
@@ -109,5 +132,19 @@ impl Progress {
                 self.seconds_left.map(|left| format!(", {} left", table::seconds(left))).unwrap_or_default();
             format!("{percent} %, at {}, {} samples, {rate:.0}/s{left}", print_rfc3339(self.at), self.samples)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_warning_is_shown_once_per_interval() {
+        let start = Instant::now();
+        let mut last = LastWarning(None);
+        let warnings = [("full", 0), ("full", 9), ("full", 10), ("down", 10), ("down", 11)];
+        let shown = warnings.map(|(text, seconds)| last.replace(text, start + Duration::from_secs(seconds)));
+        assert_eq!(shown, [true, false, true, true, false]);
     }
 }

@@ -189,7 +189,7 @@ impl Backoff {
             let time = print_duration_ms(millis(self.retry_for));
             return Err(error.context(format!("still failing after {time} (--retry-for)")));
         }
-        progress::warn(format_args!("{error:#}; retrying"));
+        progress::warn_unless_repeated(format!("{error:#}; retrying"));
         std::thread::park_timeout((DELAY_MIN * (1 << self.failures.min(16))).min(DELAY_MAX).min(left));
         self.failures += 1;
         Ok(())
