@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const READY_WAIT_MAX: Duration = Duration::from_secs(300);
+/// Timeout for a start. On a slow machine, nine million series take minutes.
+const READY_WAIT_MAX: Duration = Duration::from_mins(9);
 const READY_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
