@@ -83,9 +83,11 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
 /// Cleans up an instance that has permanently left the placement.
 fn retire(draft: &mut Draft, instance: &Instance) {
     if instance.node.is_some() {
-        // The pod has joined again with an empty volume, as a standby.
-        pod_is_gone(draft, instance, "its node was removed");
-        return leave(draft, instance, Leaving::Abandoned);
+        // A standby that answers would be drained first, and would look like a member meanwhile.
+        if pod_is_gone(draft, instance, "its node was removed") && instance.is_down() {
+            leave(draft, instance, Leaving::Abandoned);
+        }
+        return;
     }
     let claim = instance.claim;
     if let Some(Claim { leaving: Some(why), .. }) = claim {

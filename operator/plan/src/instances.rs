@@ -29,7 +29,8 @@ pub enum Role {
     Replacement,
     /// Marked for removal.
     Leaving(Leaving),
-    /// Permanently removed from the placement. Its pod and PVC await cleanup.
+    /// Permanently removed from the placement. Its pod and PVC await cleanup, and so does a standby if the pod has
+    /// joined again.
     Retired,
 }
 
@@ -55,7 +56,8 @@ impl<'a> Instances<'a> {
             let is_noted = claim.is_some_and(|claim| claim.retired.is_some());
             match members.get(name) {
                 None => is_noted || (is_gone(name) && !claim.is_some_and(Claim::awaits_node)),
-                // A pod with an empty volume joins as a new node once the old one is removed. Only a refill wants that.
+                // A pod with an empty volume joins as a new node once the old one is removed. The new node is kept only
+                // during a refill.
                 Some((_, node)) => {
                     let is_refilled = claim.is_some_and(|claim| claim.refill.is_some());
                     is_gone(name) && node.state == NodeState::Standby && !is_refilled

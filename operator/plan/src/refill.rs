@@ -116,7 +116,10 @@ fn follow(draft: &mut Draft, instance: &Instance, refill: &Refill) {
         draft.evidence.get(instance.name).is_some_and(|evidence| evidence.remedy == Remedy::Replace);
     match instance.node_id() {
         None if instance.role == Role::Member => await_node(draft, instance, refill),
-        Some(id) if id == refill.node && (instance.is_up() || is_lost) => {
+        Some(id) if id == refill.node && instance.is_up() => {
+            draft.note(instance, Note::EndRefill);
+        }
+        Some(_) if is_lost && instance.is_placed() => {
             draft.note(instance, Note::EndRefill);
         }
         Some(id) if instance.is_healthy() && instance.is_placed() && database.is_filled(id) => {

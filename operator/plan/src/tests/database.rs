@@ -322,7 +322,8 @@ impl World {
                 if *epoch != self.db.epoch {
                     return;
                 }
-                if member.state == NodeState::Standby {
+                if member.state == NodeState::Standby && *lost {
+                    assert!(!self.is_up(node), "{node} is declared lost, but is reachable");
                     self.forget(node);
                 } else if *lost {
                     assert!(!self.is_up(node), "{node} is declared lost, but is reachable");

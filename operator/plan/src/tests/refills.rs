@@ -118,6 +118,21 @@ fn instance_that_does_not_join_again_is_given_up() {
 }
 
 #[test]
+fn refill_ends_when_its_new_node_is_lost() {
+    let mut story = settled();
+    story.world.new_box("b");
+    empty(&mut story, VICTIM);
+    story.until("a new node with shards", |world, _| {
+        let is_placed = world.db.nodes.values().any(|it| it.instance == VICTIM && it.state == NodeState::Up);
+        world.db.gone.contains(VICTIM) && is_placed
+    });
+    assert!(story.claim(VICTIM).refill.is_some());
+    story.power(VICTIM, false);
+    story.until("a replacement", |_, done| !newcomers(done).is_empty());
+    assert!(story.claim(VICTIM).refill.is_none());
+}
+
+#[test]
 fn mistyped_request_is_removed_with_a_warning() {
     let mut story = settled();
     story.claim(VICTIM).invalid_refill = Some("ture".into());

@@ -146,6 +146,37 @@ fn a_disk_that_is_wiped_under_a_living_machine_is_replaced() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
+fn removed_instance_whose_pod_joins_again_is_cleaned_up() {
+    if !inside() {
+        return;
+    }
+    let case = Case::small();
+    let witness = case.clients().remove(0);
+    let member = || {
+        let nodes = witness.get("/api/v1/status/cluster")?.json()["data"]["nodes"].take();
+        let is_wiped = |node: &&Value| node["address"].as_str().is_some_and(|it| it.starts_with("db-c-1."));
+        nodes.as_array().into_iter().flatten().find(is_wiped).cloned().ok_or(nodes.to_string())
+    };
+    let old = member().unwrap()["id"].take();
+
+    // Without an operator, the pod is still there when its node is removed.
+    case.kill_operator();
+    case.kubernetes.kill_and_wipe(NAMESPACE, "db-c-1", "data-db-c-1");
+    let removal = json!({"node": old, "lost": true}).to_string();
+    until("the removal", HEALED, || {
+        let answer = witness.send("POST", "/api/v1/admin/cluster/remove", &[], removal.as_bytes())?;
+        (answer.status == 200).then_some(()).ok_or(answer.body)
+    });
+    until("a new node", HEALED, || (member()?["id"] != old).then_some(()).ok_or("the old one".into()));
+
+    case.start_operator();
+    case.await_replaced("db-c-1");
+    assert_eq!(case.members(), ["db-a-1", "db-b-1", "db-c-2"]);
+    assert!(member().is_err(), "the standby is still a member");
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
 fn a_volume_whose_folder_is_gone_from_a_living_machine_is_named_and_replaced() {
     if !inside() {
         return;
