@@ -115,6 +115,9 @@ impl Rejected {
         match error {
             Limit { key, .. } => Some(Rejected(key)),
             Busy(model::Busy::SeriesRate) => Some(Rejected("limits.series_created_rate_max")),
+            Busy(model::Busy::NoLeaderForFirstWrite | model::Busy::NoLeaderForFirstRead) => {
+                Some(Rejected::UNAVAILABLE)
+            }
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
             Unavailable { .. } => Some(Rejected::UNAVAILABLE),

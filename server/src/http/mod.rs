@@ -281,7 +281,7 @@ pub fn router(app: Arc<App>) -> Router {
 pub struct Rejected(pub &'static str);
 
 impl Rejected {
-    /// Too few replicas have answered. The node cannot know whether the fault is its own.
+    /// Too few replicas or voters have answered. The node cannot know whether the fault is its own.
     const UNAVAILABLE: Rejected = Rejected("unavailable");
     const PLAIN_HTTP: Rejected = Rejected("plain_http");
 }

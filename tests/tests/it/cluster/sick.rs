@@ -5,7 +5,8 @@ use serde_json::Value;
 use std::time::Instant;
 use tests::distance::Distance;
 use tests::faulty_disk::FaultyDisk;
-use tests::process::BOUND;
+use tests::grpc::Call;
+use tests::process::{BOUND, free_port};
 use tests::random::Random;
 use tests::until::until;
 
@@ -193,6 +194,47 @@ fn the_last_node_stays_ready_and_says_that_requests_fail() {
     // The first node is also the --join address, at which the last one looks for any peer.
     let mentions = [0, 2].map(|dead| write.body.matches(&cluster.nodes[dead].address).count());
     assert_eq!(mentions[0], mentions[1], "{write:?}");
+}
+
+/// Returns an OTLP request with one point of the gauge `m`.
+fn otlp_request() -> Vec<u8> {
+    let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
+    let fixed = |number: u8, bits: u64| [&[number << 3 | 1][..], &bits.to_le_bytes()].concat();
+    let point = [fixed(3, now_ms() as u64 * 1_000_000), fixed(4, 1f64.to_bits())].concat();
+    let metric = [field(1, b"m"), field(5, &field(1, &point))].concat();
+    field(1, &field(2, &field(2, &metric)))
+}
+
+/// Checks that the last of three nodes closes a gRPC connection whose write it refuses. `prepare` runs on a healthy cluster.
+fn check_goaway(prepare: impl FnOnce(&Member)) {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    cluster.await_voters(3);
+    let address = format!("127.0.0.1:{}", free_port());
+    cluster.nodes[1].terminate();
+    cluster.nodes[1].set("SARSEN_OTLP_GRPC_LISTEN", &address).start();
+    cluster.await_safe();
+    prepare(&cluster.nodes[0]);
+    cluster.nodes[0].kill();
+    cluster.nodes[2].kill();
+    cluster.nodes[1].await_safety("unavailable");
+
+    let path = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+    let request = otlp_request();
+    let mut call = Call::begin(&address, path, &[]).unwrap();
+    call.send(&request, request.len()).unwrap();
+    call.finish().unwrap();
+    call.await_goaway().unwrap();
+}
+
+#[test]
+fn grpc_connection_is_closed_after_a_refusal_for_lack_of_replicas() {
+    check_goaway(|node| import(node, "m 1\n"));
+}
+
+#[test]
+fn grpc_connection_is_closed_after_a_first_write_finds_no_leader() {
+    check_goaway(|_| {});
 }
 
 #[test]
