@@ -176,7 +176,10 @@ impl Repository {
     pub fn protect(&self, lock: &Lock, is_required: bool) -> Result<()> {
         match self.lock(lock) {
             Ok(others) if others.iter().any(|(other, in_force)| *in_force && other.backup.is_none()) => {
-                Err(self.store.failure("it is being pruned; try again"))
+                let minutes = PRUNE_LOCK_AGE_MAX.as_secs() / 60;
+                Err(self.store.failure(format!(
+                    "it is being pruned; try again. If that prune was interrupted, its lock expires within {minutes} minutes"
+                )))
             }
             Err(error @ (Error::Store { .. } | Error::Denied { .. }))
                 if !is_required && self.store.list("locks").is_ok() =>

@@ -31,6 +31,12 @@ fn a_new_database_is_created_from_the_encrypted_backup_of_a_deleted_one() {
     case.change(json!({"backup": {"location": BUCKET, "keep": 2}}));
     let id =
         case.await_status("a backup", |status| status["lastBackupTime"].is_string())["clusterId"].clone();
+    // The lock of an interrupted prune would hold off the restore for ten minutes.
+    until("the prune to end", HEALED, || {
+        let jobs = case.clients()[0].get("/api/v1/status/cluster")?.json()["data"]["backups"]["jobs"].take();
+        let is_ended_prune = |job: &Value| job["task"] == "prune" && job["ended_ms"].is_u64();
+        jobs.as_array().into_iter().flatten().any(is_ended_prune).then_some(()).ok_or(jobs.to_string())
+    });
 
     let api = case.clusters();
     case.kubernetes.must(async move { api.delete(NAME, &DeleteParams::default()).await });
