@@ -77,8 +77,10 @@ fn exclude_in_head(families: &mut BTreeSet<String>, namespace: &str, head: &Head
 }
 
 impl Engine {
-    /// Returns the families that `new` may match, and that have no series in a block once it is applied. This may read the
-    /// index of every block, so the caller has [exclusive](super::DeletionLock::exclusive) access without blocking appends.
+    /// Returns the families that `new` may match, and that have no series in a block once `new` is applied.
+    ///
+    /// This may read the index of every block, so the caller has [exclusive](super::DeletionLock::exclusive) access without
+    /// blocking appends. A family that is first described meanwhile counts as later than the deletion.
     pub(in crate::engine) fn families_leaving_blocks(&self, new: &[Arc<Deletion>]) -> BTreeSet<String> {
         let is_matched = |family: &str| new.iter().any(|one| !one.is_expiry() && may_match(one, family));
         let mut families = self.metadata.families(is_matched);
