@@ -143,7 +143,7 @@ fn a_segment_that_is_missing_is_noticed_wherever_it_was() {
 }
 
 #[test]
-fn a_gap_that_grows_after_it_was_mended_is_damage_again() {
+fn a_gap_that_grows_after_it_was_repaired_is_damage_again() {
     for is_at_the_end in [true, false] {
         let Filled { mut world, .. } = filled();
         world.options.alone = false;

@@ -176,7 +176,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
 }
 
 #[test]
-fn who_compared_a_block_before_it_was_set_aside_cannot_mend_it() {
+fn a_comparison_from_before_the_quarantine_cannot_mark_a_block_repaired() {
     let world = small(Arc::new(CrashVfs::new()));
     let engine = world.open();
     fill(&engine);
@@ -257,7 +257,7 @@ fn a_file_that_is_put_back_whole_is_no_damage_any_more() {
 }
 
 #[test]
-fn a_hole_in_the_log_is_remembered_until_it_is_mended_and_not_found_twice() {
+fn a_hole_in_the_log_is_recorded_once_and_kept_until_it_is_repaired() {
     let mut world = small(Arc::new(CrashVfs::new()));
     world.options.shards = 2;
     let engine = world.open();
@@ -290,7 +290,7 @@ fn a_hole_in_the_log_is_remembered_until_it_is_mended_and_not_found_twice() {
 }
 
 #[test]
-fn a_hole_that_the_log_still_has_is_not_damage_again_once_mended() {
+fn a_hole_that_the_log_still_has_is_not_damage_again_once_repaired() {
     let world = small(Arc::new(CrashVfs::new()));
     let engine = world.open();
     for t in 1..200 {
@@ -335,7 +335,7 @@ fn scrub_goes_through_every_byte_in_steps_and_goes_on_after_a_restart() {
 
 #[test]
 #[ignore = "needs time"]
-fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_was_whole() {
+fn no_crash_while_a_block_is_set_aside_or_repaired_forgets_damage_or_loses_what_was_whole() {
     let vfs = CrashVfs::new();
     let world = small(Arc::new(vfs.clone()));
     let engine = world.open();
@@ -355,7 +355,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
     let brought = vfs.operations();
     let number = engine.damage()[0].number;
     engine.mark_repaired(number).unwrap();
-    let (mended, mut states) = (vfs.operations(), 0);
+    let (repaired, mut states) = (vfs.operations(), 0);
     drop(engine);
     for crash in vfs.journal().states(&Exploration { subsets_max: 64, samples: 16, seed: 1 }) {
         if crash.after < rotten {
@@ -371,7 +371,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
         let damages = engine.damage();
         // The damage entry may disappear only after `mark_repaired` was called.
         assert!(damages.len() == 1 || (damages.is_empty() && crash.after > brought), "{crash}");
-        assert!(crash.after < mended || damages.is_empty(), "mended is durable\n{crash}");
+        assert!(crash.after < repaired || damages.is_empty(), "repaired is durable\n{crash}");
         for (labels, plain) in &salvaged {
             let kept = found.get(labels).is_some_and(|f| {
                 plain.floats.iter().all(|row| f.floats.contains(row))
@@ -384,7 +384,7 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
         }
         if damages.is_empty() {
             let left = crash.vfs.list(Path::new("/data/quarantine")).unwrap_or_default();
-            assert!(left.is_empty() || crash.after < mended, "{left:?}\n{crash}");
+            assert!(left.is_empty() || crash.after < repaired, "{left:?}\n{crash}");
         }
         let strange = crash
             .vfs
@@ -395,6 +395,6 @@ fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_wa
             .count();
         assert!(strange <= 1);
     }
-    println!("{states} states; set aside by {quarantined}, brought by {brought}, mended by {mended}");
+    println!("{states} states; set aside by {quarantined}, brought by {brought}, repaired by {repaired}");
     assert!(states > 50, "only {states} states");
 }

@@ -28,7 +28,7 @@ pub const ALL: &[Regression] = &[
     // A second log segment went missing unnoticed. It held the rows that had repaired the loss of the first.
     ("a gap of the log that grows by a segment is damage again", 2113),
     // Damage counted as repaired although the fetched rows were not synced: the retry found nothing to fetch.
-    ("damage is mended only when the rows are durable", 2399),
+    ("damage is repaired only when the rows are durable", 2399),
     // Valid samples were rejected when two wrong clocks tied with two other clocks.
     ("only a majority refuses the present of a peer", 685),
     // The clock became confirmed between comparing it with the samples and computing their time bounds.

@@ -46,8 +46,8 @@ impl DamagedRange {
     /// Returns whether every acknowledged row is back, given the `others` that have a complete copy.
     pub fn is_repaired(&self, others: &[NodeId]) -> bool {
         let undamaged = others.iter().filter(|peer| self.pulled.get(peer) == Some(&true)).count();
-        plant!(MendAtOnce, let undamaged = others.len());
-        plant!(MendBestEffort if self.rounds > 0, let undamaged = others.len());
+        plant!(MarkRepairedEarly, let undamaged = others.len());
+        plant!(TrustDamagedPeers if self.rounds > 0, let undamaged = others.len());
         !others.is_empty() && undamaged >= Consistency::Majority.need(others.len())
     }
 

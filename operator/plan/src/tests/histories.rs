@@ -270,7 +270,7 @@ fn destroy(world: &mut World, name: &str) {
 }
 
 /// Repairs everything that an administrator could repair, and adds spare machines.
-fn mend(world: &mut World) {
+fn repair_all(world: &mut World) {
     for on in world.boxes.values_mut() {
         (on.power, on.kubelet, on.network, on.out_of_service) = (true, true, true, false);
         on.cordoned = false;
@@ -378,7 +378,7 @@ fn history(seed: u64) {
             world.drill();
         }
     }
-    mend(&mut world);
+    repair_all(&mut world);
     correct(&mut world, &mut dice, &old);
     for moment in 0..CALM_MAX {
         calm(&mut world, &mut dice, &old);

@@ -39,7 +39,7 @@ fn first_seed(bug: Bug) -> u64 {
         ExpireUnsummarized | KeepStaleSummaries | SummariesIgnoreHead => crate::history::FIRST_SEED,
         RestartScan => crate::large::FIRST_SEED,
         DropUnreadable => crate::outage::FIRST_SEED,
-        SkipSalvage | MendBestEffort => crate::rot::FIRST_SEED,
+        SkipSalvage | TrustDamagedPeers => crate::rot::FIRST_SEED,
         _ => 0,
     }
 }

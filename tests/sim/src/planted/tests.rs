@@ -56,8 +56,8 @@ planted! {
     damage_is_not_answered_from: ReadDamaged;
     digests_see_values: CompareSeriesOnly;
     recent_windows_are_repaired: SkipRecentWindows;
-    damage_is_mended_when_everything_is_back: MendAtOnce;
-    damaged_peers_are_no_proof_of_repair: MendBestEffort;
+    damage_is_repaired_only_when_everything_is_back: MarkRepairedEarly;
+    damaged_peers_are_no_proof_of_repair: TrustDamagedPeers;
     views_do_not_go_back: ViewGoesBack;
     a_placement_is_not_replaced_over_data: AdoptOverData;
     the_raft_log_is_synced: SkipRaftSync;

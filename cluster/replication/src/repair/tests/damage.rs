@@ -7,7 +7,7 @@ fn damage(number: u64, i: u32, range: TimeRange) -> Damage {
 }
 
 #[test]
-fn damage_is_mended_when_a_majority_of_the_others_has_been_pulled_and_not_before() {
+fn damage_is_repaired_only_after_a_majority_of_the_others_was_pulled() {
     let mut net = Net::new(3, 3, 2);
     let all = Memory::new(SHARDS);
     let old = WALL - 90 * 24 * 3_600_000;
