@@ -18,8 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Maximum number of cached file handles. A node must work with 1,024 file descriptors, including connections.
 const OPEN_MAX: usize = 64;
-/// Minimum capacity of a cache shard in bytes, so that the index of a large block fits.
-const PART_BYTES_MIN: u64 = 16 << 20;
+/// Minimum capacity of a cache shard in bytes. An index section of a large block has megabytes and is one entry, so
+/// smaller cache shards fill unevenly, and some evict indexes while others have room.
+const PART_BYTES_MIN: u64 = 64 << 20;
 /// Overhead of a cache entry in bytes.
 const ENTRY_BYTES: u64 = 128;
 /// Minimum size in bytes of a buffer allocated as an anonymous mapping, which is returned to the OS when dropped.
