@@ -4,6 +4,8 @@
 //! have ended. Everything else is as in any run.
 
 use super::swarm::Swarm;
+use super::world::Env;
+use model::Shard;
 
 /// The first seed of this scenario.
 pub const FIRST_SEED: u64 = 28_000_000_000;
@@ -18,7 +20,13 @@ pub fn swarm(swarm: Swarm) -> Swarm {
 }
 
 /// Returns whether clients may have to wait for scans: with two copies, a lost one takes the majority until it is rebuilt.
-pub fn delays_clients(swarm: &Swarm) -> bool {
+///
+/// A shard also has two copies while a growing cluster still fills its third.
+pub fn delays_clients(env: &Env) -> bool {
+    let swarm = &env.swarm;
     let mut factors = swarm.replication.iter().map(|(_, factor)| *factor).chain([swarm.replication_factor]);
-    swarm.has_large_shards && factors.any(|factor| factor == 2)
+    let has_two_copies = env.newest.as_ref().is_some_and(|(_, view)| {
+        (0..view.shards()).any(|shard| view.placement.old_replicas(Shard(shard as u16)).len() == 2)
+    });
+    swarm.has_large_shards && (has_two_copies || factors.any(|factor| factor == 2))
 }

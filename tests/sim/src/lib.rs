@@ -171,7 +171,7 @@ fn act(world: &mut World) {
     world.heal();
     world.run_until(faults_ms + AFTERMATH_MS);
     world.stop_clients();
-    let timeout_ms = if large::delays_clients(&world.env.swarm) { large::REPAIR_MS } else { ANSWERS_MS };
+    let timeout_ms = if large::delays_clients(&world.env) { large::REPAIR_MS } else { ANSWERS_MS };
     let answered =
         world.run_until_it(faults_ms + AFTERMATH_MS + timeout_ms, |world| world.waiting().is_empty());
     if !answered {

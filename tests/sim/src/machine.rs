@@ -3,6 +3,7 @@
 use super::careless::Careless;
 use super::outage::Outage;
 use super::swarm::DiskWeather;
+use super::world::QUARANTINE;
 use crate::random::Random;
 use disk::crash::{Dropped, Survivors};
 use disk::fault::{Fault, Operation, Rule};
@@ -31,7 +32,7 @@ pub struct Disk {
     /// Whether the space for deletions is used up when the disk is full.
     lacks_reserve: bool,
     outage: Option<Outage>,
-    /// The offsets at which files can never be read again, with their names.
+    /// The offsets at which files can never be read again, with their names or paths.
     bad_sectors: Vec<(String, u64)>,
     healed: bool,
 }
@@ -83,9 +84,14 @@ impl Disk {
         Arc::new(vfs)
     }
 
-    /// Returns the file system without any read errors, to check what was written.
-    pub fn written(&self) -> Arc<dyn Vfs> {
-        Arc::new(self.vfs.inner().clone())
+    /// Records that `path` is a new file. A bad sector of an earlier file with its name stays with that file.
+    pub fn note_new_file(&mut self, path: &Path) {
+        let Some(at) = self.bad_sectors.iter().position(|(name, _)| path.ends_with(name)) else { return };
+        let (name, offset) = self.bad_sectors.remove(at);
+        let mut earlier = Vec::new();
+        collect(self.vfs.inner(), Path::new(QUARANTINE), &name, &mut earlier);
+        self.bad_sectors.extend(earlier.iter().map(|file| (file.display().to_string(), offset)));
+        self.replug();
     }
 
     fn lasting_errors(&self) -> impl Iterator<Item = Rule> {

@@ -111,6 +111,8 @@ pub const ALL: &[Regression] = &[
     ("a merge may end in several files", 269),
     // The simulator expected answers before the only other copy could be rebuilt.
     ("clients of a large shard with two copies wait for its rebuild", 28_000_000_103),
-    // The simulator took the complete copy for an incomplete one.
-    ("a block is copied again onto a bad sector", 24_000_000_009),
+    ("clients of a large shard wait for its third copy after a loss", 28_000_000_031),
+    // The simulator gave every new copy the bad sector of the first file with its name.
+    ("a block that is copied again is complete", 24_000_000_009),
+    ("a block that is copied again is readable", 24_000_000_020),
 ];

@@ -262,8 +262,8 @@ impl Process {
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
             out.env.imported += 1;
             out.note(format_args!("imports {}", meta.path.display()));
-            // A new copy inherits the bad sector of an earlier file with its name, which does not make it incomplete.
-            match read_block(out.disk.written(), engine.replica.key(), &meta.path) {
+            out.disk.note_new_file(&meta.path);
+            match read_block(out.disk.contents(), engine.replica.key(), &meta.path) {
                 Ok(rows) => engine.ghosted.came(rows),
                 Err(e) => {
                     let me = out.me;
