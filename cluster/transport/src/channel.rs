@@ -40,8 +40,8 @@ impl Dial<'_> {
                 Ok(stream) => return Ok((stream, None)),
                 Err(Failure::NoTls) if tls.may_call_in_clear(self.peer, self.token) => {}
                 Err(Failure::NoTls) => {
-                    let why = "it does not speak TLS; if it runs a release without TLS and this persists, set \
-                         `cluster_tls: optional` here";
+                    let why = "it does not speak TLS; check that this is its cluster port, not its HTTP port. If \
+                         it runs a release without TLS and this persists, set `cluster_tls: optional` here";
                     return Err((why.to_owned(), None));
                 }
                 Err(Failure::Refused(refused)) => return Err((refused.why.clone(), Some(refused))),

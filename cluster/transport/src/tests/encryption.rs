@@ -98,5 +98,6 @@ async fn a_member_does_not_offer_its_token_to_an_address_that_it_once_joined() {
     let asking = JoinIdentity { token: Token::new("chosen"), tls, ..join_identity(1, SECRET) };
     let asked =
         join(&other.0.address().to_string(), &asking, "please".into(), &Bounds::default(), LONG).await;
-    assert!(asked.unwrap_err().to_string().contains("does not speak TLS"));
+    let error = asked.unwrap_err().to_string();
+    assert!(error.contains("does not speak TLS; check that this is its cluster port"), "{error}");
 }
