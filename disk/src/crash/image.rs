@@ -16,6 +16,8 @@ pub(super) const ROOT: NodeId = 0;
 pub(super) struct Content {
     len: u64,
     pages: BTreeMap<u64, Arc<[u8; PAGE_BYTES]>>,
+    /// The offsets at which reads fail.
+    pub bad_sectors: BTreeSet<u64>,
 }
 
 impl Content {
@@ -141,6 +143,16 @@ impl Image {
             }
         }
         reached
+    }
+
+    pub fn clear_bad_sectors(&mut self) {
+        for node in self.nodes.values_mut() {
+            if let Node::File(content) = node
+                && !content.bad_sectors.is_empty()
+            {
+                Arc::make_mut(content).bad_sectors.clear();
+            }
+        }
     }
 
     /// Drops unlinked nodes. After a crash, no process has them open.

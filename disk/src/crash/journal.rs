@@ -27,6 +27,11 @@ pub(super) enum Op {
     Dropped {
         node: NodeId,
     },
+    /// Reads of this file fail at `offset` from now on.
+    BadSector {
+        node: NodeId,
+        offset: u64,
+    },
     /// An atomic change of directory entries. An entry that points to an unknown node creates an empty file.
     Links(Arc<[Link]>),
     /// The creation of a directory, which is durable immediately.
@@ -285,6 +290,9 @@ impl Point {
                         _ => {}
                     }
                 }
+            }
+            Op::BadSector { node, offset } => {
+                self.durable.content(*node).bad_sectors.insert(*offset);
             }
             Op::SyncFolder { node } => self.sync_folder(*node),
         }

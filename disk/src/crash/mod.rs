@@ -116,6 +116,24 @@ impl CrashVfs {
         file.sync_data()
     }
 
+    /// Makes every read of a file's byte at `offset` fail with `EIO`, also after a crash. The fault belongs to the file,
+    /// so it follows a rename, and a new file with the same name is readable.
+    pub fn add_bad_sector(&self, path: &Path, offset: u64) -> Result<()> {
+        let mut world = self.world.lock();
+        let node = world.file("add bad sector", path)?;
+        world.live.content(node).bad_sectors.insert(offset);
+        world.ops.push(Op::BadSector { node, offset });
+        Ok(())
+    }
+
+    /// Returns another disk with everything that was written to this one, without its bad sectors and locks.
+    pub fn copy(&self) -> CrashVfs {
+        let journal = self.journal();
+        let mut image = journal.crash(journal.len(), Survivors::Everything).vfs.world.lock().live.clone();
+        image.clear_bad_sectors();
+        CrashVfs::from_image(image)
+    }
+
     /// Discards a file's unsynced writes, as Linux does when fsync fails. They never reach the disk, even though a
     /// later fsync succeeds. The file length is kept.
     pub fn drop_unsynced(&self, path: &Path, dropped: Dropped) -> Result<()> {
@@ -378,7 +396,13 @@ impl CrashFile {
 
 impl File for CrashFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        Ok(self.world.lock().live.file(self.node).map_or(0, |content| content.read(buf, offset)))
+        let world = self.world.lock();
+        let Some(content) = world.live.file(self.node) else { return Ok(0) };
+        if content.bad_sectors.range(offset..offset.saturating_add(buf.len() as u64)).next().is_some() {
+            let source = io::Error::from_raw_os_error(libc::EIO);
+            return Err(Error::Io { op: "read", path: self.path.clone(), source });
+        }
+        Ok(content.read(buf, offset))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> Result<()> {

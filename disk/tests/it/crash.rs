@@ -52,6 +52,24 @@ fn a_file_synced_without_its_folder_can_lose_its_name_and_nothing_else() {
 }
 
 #[test]
+fn a_bad_sector_stays_with_its_file_across_a_rename_and_a_crash() {
+    let vfs = CrashVfs::new();
+    create_durably(&vfs, A, b"data");
+    vfs.add_bad_sector(Path::new(A), 2).unwrap();
+    vfs.rename(Path::new(A), Path::new(B)).unwrap();
+    create_durably(&vfs, A, b"next");
+
+    let restarted = vfs.journal().crash(vfs.operations(), Survivors::Nothing).vfs;
+    for vfs in [vfs, restarted] {
+        let damaged = vfs.open(Path::new(B), OpenMode::Read).unwrap();
+        assert_eq!(damaged.read_at(&mut [0; 2], 0).unwrap(), 2);
+        assert!(damaged.read_at(&mut [0; 3], 0).is_err());
+        assert_eq!(read(&vfs, A).unwrap(), b"next");
+        assert_eq!(read(&vfs.copy(), B).unwrap(), b"data");
+    }
+}
+
+#[test]
 fn a_name_synced_without_its_file_can_lose_the_data() {
     let vfs = CrashVfs::new();
     create(&vfs, A, b"data");

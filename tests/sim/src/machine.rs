@@ -3,7 +3,6 @@
 use super::careless::Careless;
 use super::outage::Outage;
 use super::swarm::DiskWeather;
-use super::world::QUARANTINE;
 use crate::random::Random;
 use disk::crash::{Dropped, Survivors};
 use disk::fault::{Fault, Operation, Rule};
@@ -32,8 +31,6 @@ pub struct Disk {
     /// Whether the space for deletions is used up when the disk is full.
     lacks_reserve: bool,
     outage: Option<Outage>,
-    /// The offsets at which files can never be read again, with their names or paths.
-    bad_sectors: Vec<(String, u64)>,
     healed: bool,
 }
 
@@ -52,7 +49,6 @@ impl Disk {
             is_hung: false,
             is_full: false,
             outage: None,
-            bad_sectors: Vec::new(),
             healed: false,
         }
     }
@@ -60,13 +56,12 @@ impl Disk {
     /// Returns a disk with the same contents, like a snapshot of a volume.
     pub fn copy(&mut self) -> Disk {
         let vfs = FaultVfs::dropping(self.files(), Dropped::Readable);
-        Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), bad_sectors: Vec::new(), ..*self }
+        Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), ..*self }
     }
 
     /// Returns a copy of the files, without faults and locks.
     pub fn files(&self) -> CrashVfs {
-        let journal = self.vfs.inner().journal();
-        journal.crash(journal.len(), Survivors::Everything).vfs
+        self.vfs.inner().copy()
     }
 
     /// Returns the file system for the machine's process.
@@ -79,25 +74,7 @@ impl Disk {
 
     /// Returns the file system without its passing errors, for checks.
     pub fn contents(&self) -> Arc<dyn Vfs> {
-        let vfs = FaultVfs::new(self.vfs.inner().clone());
-        self.lasting_errors().for_each(|rule| vfs.add(rule));
-        Arc::new(vfs)
-    }
-
-    /// Records that `path` is a new file. A bad sector of an earlier file with its name stays with that file.
-    pub fn note_new_file(&mut self, path: &Path) {
-        let Some(at) = self.bad_sectors.iter().position(|(name, _)| path.ends_with(name)) else { return };
-        let (name, offset) = self.bad_sectors.remove(at);
-        let mut earlier = Vec::new();
-        collect(self.vfs.inner(), Path::new(QUARANTINE), &name, &mut earlier);
-        self.bad_sectors.extend(earlier.iter().map(|file| (file.display().to_string(), offset)));
-        self.replug();
-    }
-
-    fn lasting_errors(&self) -> impl Iterator<Item = Rule> {
-        self.bad_sectors
-            .iter()
-            .map(|(name, at)| Rule::new(Operation::Read, Fault::Eio).path(name).bytes(*at..at + 1))
+        Arc::new(self.vfs.inner().clone())
     }
 
     /// Returns a random duration for a sync that starts now.
@@ -138,11 +115,7 @@ impl Disk {
     /// Clears injected errors, as when the process ends. A full disk stays full, and an outage continues.
     pub fn replug(&mut self) {
         self.vfs.clear();
-        self.outage
-            .iter()
-            .flat_map(Outage::rules)
-            .chain(self.lasting_errors())
-            .for_each(|rule| self.vfs.add(rule));
+        self.outage.iter().flat_map(Outage::rules).for_each(|rule| self.vfs.add(rule));
         // The control plane's files have reserved space, so they stay writable.
         let deletions = self.lacks_reserve.then_some("/deletions");
         for folder in ["/wal", "/blocks", "/hints"].into_iter().chain(deletions).filter(|_| self.is_full) {
@@ -210,11 +183,7 @@ impl Disk {
                 .and_then(|()| disk.sync_dir(path.parent().unwrap_or(path)))
                 .map(|()| "removed"),
             1 => file.set_len(at).and_then(|()| file.sync_data()).map(|()| "truncated"),
-            2..5 => {
-                self.bad_sectors.push((path.file_name()?.to_string_lossy().into_owned(), at));
-                self.replug();
-                Ok("unreadable")
-            }
+            2..5 => disk.add_bad_sector(path, at).map(|()| "unreadable"),
             _ => return self.flip_file(path),
         };
         self.settle(self.position());

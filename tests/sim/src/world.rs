@@ -294,7 +294,6 @@ pub struct World {
 /// Directory of the write-ahead log.
 pub const LOG: &str = "/data/wal";
 pub const BLOCKS: &str = "/data/blocks";
-pub const QUARANTINE: &str = "/data/quarantine";
 
 /// Client number of the requests that the simulator itself sends at the end of a run.
 const AUDITOR: usize = usize::MAX;

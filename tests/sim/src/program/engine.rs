@@ -262,7 +262,6 @@ impl Process {
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
             out.env.imported += 1;
             out.note(format_args!("imports {}", meta.path.display()));
-            out.disk.note_new_file(&meta.path);
             match read_block(out.disk.contents(), engine.replica.key(), &meta.path) {
                 Ok(rows) => engine.ghosted.came(rows),
                 Err(e) => {
