@@ -5,6 +5,7 @@
 
 use super::swarm::Swarm;
 use super::world::Env;
+use cluster_core::placement::NodeId;
 use model::Shard;
 
 /// The first seed of this scenario.
@@ -20,13 +21,18 @@ pub fn swarm(swarm: Swarm) -> Swarm {
 }
 
 /// Returns whether clients may have to wait for scans: with two copies, a lost one takes the majority until it is rebuilt.
-///
-/// A shard also has two copies while a growing cluster still fills its third.
 pub fn delays_clients(env: &Env) -> bool {
     let swarm = &env.swarm;
     let mut factors = swarm.replication.iter().map(|(_, factor)| *factor).chain([swarm.replication_factor]);
-    let has_two_copies = env.newest.as_ref().is_some_and(|(_, view)| {
-        (0..view.shards()).any(|shard| view.placement.old_replicas(Shard(shard as u16)).len() == 2)
-    });
-    swarm.has_large_shards && (has_two_copies || factors.any(|factor| factor == 2))
+    swarm.has_large_shards && (factors.any(|factor| factor == 2) || has_lost_one_of_two_copies(env))
+}
+
+/// Returns whether a shard has lost one of its two copies, as while a growing cluster still fills the third.
+fn has_lost_one_of_two_copies(env: &Env) -> bool {
+    let Some((_, view)) = &env.newest else { return false };
+    let is_lost = |node: &NodeId| env.lost.contains_key(node) || view.gone.contains_key(node);
+    (0..view.shards()).any(|shard| {
+        let copies = view.placement.old_replicas(Shard(shard as u16));
+        copies.len() == 2 && copies.iter().any(is_lost)
+    })
 }
