@@ -502,7 +502,7 @@ impl Log {
         self.shared.log
     }
 
-    /// Returns the segments on disk, oldest first.
+    /// Returns the segments on disk, oldest first. There is none if a full disk has kept the first from being created.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         self.shared.state.lock().segments.clone()
     }

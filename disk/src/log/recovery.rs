@@ -115,12 +115,16 @@ pub(super) fn recover(
         Tail::Create { place, base } | Tail::Recreate { place, base } => (place, base, HEADER_BYTES),
         Tail::Reopen { place, base, end, .. } => (place, base, end),
     };
-    segments.push(SegmentInfo { segment: place.segment, bytes });
     let end = base + (bytes - HEADER_BYTES);
-    match tail.open(home, end) {
-        Err(error) if !(error.is_full() && home.options.opens_when_full) => Err(error),
-        writer => Ok(Opened { log, writer: Some(writer), segments, end, recovered }),
+    let has_header = matches!(tail, Tail::Reopen { .. });
+    let writer = match tail.open(home, end) {
+        Err(error) if !(error.is_full() && home.options.opens_when_full) => return Err(error),
+        writer => writer,
+    };
+    if has_header || writer.is_ok() {
+        segments.push(SegmentInfo { segment: place.segment, bytes });
     }
+    Ok(Opened { log, writer: Some(writer), segments, end, recovered })
 }
 
 /// The action needed before the log can be appended to.

@@ -36,6 +36,8 @@ const FORMAT: &str = "format = 3\n";
 const FORMAT_2: &str = "format = 2\n";
 /// The line that requires the file `deletions`.
 const DELETIONS: &str = "requires = deletions";
+/// The first segment of a WAL that a full disk has kept from being created. The next start gives it another id.
+const NO_SEGMENT: SegmentNumber = SegmentNumber(0);
 
 pub(super) type Blocks = [Arc<block::Reader>];
 
@@ -142,6 +144,11 @@ impl List {
         dir.read_mirrored(FILE, List::parse)
     }
 
+    /// Returns `false` if the WAL could not be created, and so has never had a record.
+    pub fn requires_log(&self) -> bool {
+        self.first != NO_SEGMENT
+    }
+
     /// Returns damage findings for the listed WAL segments and blocks that are missing.
     pub fn missing(&self, found: &Found<'_>) -> Vec<Finding> {
         self.missing_log(found.log).into_iter().chain(self.missing_blocks(found)).collect()
@@ -153,6 +160,7 @@ impl List {
         let segments = log.segments();
         let first = segments.first().map(|info| info.segment);
         let what = match first {
+            _ if !self.requires_log() => return None,
             Some(first) if log.id() == self.log && first <= self.first => return None,
             Some(first) if log.id() == self.log => {
                 format!("the log's segments {} to {}", self.first.0, first.0 - 1)
@@ -240,7 +248,7 @@ impl Engine {
         let mut written = self.blocks.contents.0.lock();
         let log = self.wal.log();
         let there = || log.segments().first().map(|info| info.segment);
-        let first = first.or_else(there).unwrap_or_default();
+        let first = first.or_else(there).unwrap_or(NO_SEGMENT);
         let blocks: Vec<Arc<Blocks>> =
             self.shards.iter().map(|s| s.state.lock().blocks.shared().clone()).collect();
         self.damage.save_through(dir)?;

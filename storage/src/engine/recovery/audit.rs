@@ -187,7 +187,8 @@ impl Audit {
             }
         }
 
-        if recovered.is_end_unknown && self.has_manifest {
+        let requires_log = self.has_manifest && self.manifest.as_ref().is_none_or(List::requires_log);
+        if recovered.is_end_unknown && requires_log {
             let what = "the log's end is incomplete and `wal.end` is damaged or missing, so acknowledged samples may be lost";
             self.lost.push(Finding::anywhere("wal.end".to_owned(), what.to_owned()));
         }

@@ -2,6 +2,7 @@
 
 use super::*;
 use disk::fault::{Fault, Rule};
+use std::path::Path;
 use std::sync::Once;
 
 fn fill(vfs: &FaultVfs<CrashVfs>) {
@@ -72,6 +73,32 @@ fn engine_starts_and_answers_whenever_the_disk_has_filled() {
         }
     }
     assert!(cases > 150, "only {cases} cases");
+}
+
+#[test]
+fn log_that_could_not_be_created_is_not_missing_at_the_next_start() {
+    for operation in [Operation::Create, Operation::Write, Operation::Sync] {
+        // Small files fit, but a segment does not.
+        let vfs = FaultVfs::new(CrashVfs::new());
+        vfs.add(Rule::new(operation, Fault::Enospc).path(".log"));
+        let start = || world(&vfs).try_open().unwrap_or_else(|error| panic!("{operation:?}: {error}"));
+        for _ in 0..3 {
+            assert_eq!(start().damage(), [], "{operation:?}");
+        }
+
+        let engine = start();
+        vfs.clear();
+        engine.maintain().unwrap();
+        write(&engine, &labels("kept", 0), &[(NOW, 1.0)]);
+        drop(engine);
+
+        // Once the log has records, its loss is noticed.
+        let without_log = copy(vfs.inner(), Survivors::Everything);
+        without_log.rename(Path::new("/data/wal"), Path::new("/lost")).unwrap();
+        without_log.remove(Path::new("/data/wal.end")).unwrap();
+        assert!(world(&without_log).try_open().is_err(), "{operation:?}");
+        assert_eq!(floats(&start(), &labels("kept", 0)), [(NOW, 1.0)], "{operation:?}");
+    }
 }
 
 #[test]
