@@ -41,6 +41,7 @@ mod tests;
 
 pub use error::Error;
 pub use location::{Access, Bucket, Connect};
+pub use restore::BATCH_BYTES;
 pub use service::{Parts, Service};
 
 type Result<T, E = Error> = std::result::Result<T, E>;

@@ -15,8 +15,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use storage::block::{Reader, SampleCursor};
 
-/// Size at which a batch is written.
-const BATCH_BYTES: usize = 1 << 20;
+/// The usual value of [`crate::Parts::batch_bytes`].
+pub const BATCH_BYTES: usize = 1 << 20;
 
 /// Decides which rows are restored. No I/O.
 pub(crate) struct Filter {
@@ -74,6 +74,8 @@ pub(crate) struct Target<'a> {
     pub namespaces: BTreeMap<String, Sides>,
     /// Reads the stored rows of a series.
     pub read: &'a dyn Fn(&Labels, TimeRange) -> Result<Samples>,
+    /// Size at which a batch is written.
+    pub batch_bytes: usize,
     /// Writes a batch durably.
     pub write: &'a dyn Fn(&Arc<Batch>) -> Result<()>,
 }
@@ -127,7 +129,7 @@ fn is_description(labels: &Labels) -> bool {
 impl<'a> Writer<'a> {
     pub fn new(target: &'a Target<'a>, filter: &'a Filter) -> Writer<'a> {
         // A slice of a series, the batch, its copy, and its frames.
-        let _memory = target.ledger.charge(Share::Maintenance, 7 * BATCH_BYTES as u64);
+        let _memory = target.ledger.charge(Share::Maintenance, 7 * target.batch_bytes as u64);
         Writer {
             target,
             filter,
@@ -302,7 +304,7 @@ impl<'a> Writer<'a> {
         if !samples.is_empty() {
             self.bytes += self.batch.push(self.target.key.id(labels.as_bytes()), labels.as_bytes(), samples);
         }
-        if self.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+        if self.bytes >= self.target.batch_bytes { self.flush() } else { Ok(()) }
     }
 
     /// Writes the pending rows.

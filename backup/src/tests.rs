@@ -58,6 +58,7 @@ fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Res
         ledger: engine.ledger(),
         namespaces,
         read: &|_, _| Ok(Samples::default()),
+        batch_bytes: crate::BATCH_BYTES,
         write: &write,
     };
     let mut writer = Writer::new(&target, filter);

@@ -122,6 +122,7 @@ impl Worker {
             ledger: self.shards.ledger(),
             namespaces,
             read: &read,
+            batch_bytes: parts.batch_bytes,
             write: &write,
         };
         let deletions: Vec<_> = restore

@@ -38,6 +38,8 @@ pub struct Parts {
     pub access: Access,
     /// Number of shards that the node processes at once. With two, one is read while the other waits for the store.
     pub threads: usize,
+    /// Size at which a restore writes its rows. The replicas must get all frames of a batch within the write timeout.
+    pub batch_bytes: usize,
     /// A folder for temporary files, directly in the data directory.
     pub scratch: PathBuf,
     /// Becomes true when the node stops.

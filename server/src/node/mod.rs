@@ -105,6 +105,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             key_file: app.config.backup_key_file.0.clone(),
         },
         threads: (crate::process::cpus() as usize / 2).max(2),
+        batch_bytes: backup::BATCH_BYTES,
         scratch: app.config.data_dir.join("backup.tmp"),
         stopped: stopped.clone(),
     });

@@ -106,6 +106,8 @@ impl Process {
             clock: self.clock().clone(),
             access: backup::Access { connect: Arc::new(move |_| Ok(connection.clone())), key_file: None },
             threads: 2,
+            // A few of the smallest frames.
+            batch_bytes: 16 << 10,
             scratch: Path::new(DATA).join("backup.tmp"),
             stopped,
         });
