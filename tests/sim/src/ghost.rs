@@ -91,8 +91,8 @@ pub struct Ghosted {
     pending: Mutex<Vec<(SeriesId, i64, Value)>>,
     /// All series that clients write.
     series: Vec<(SeriesId, Labels)>,
-    /// Whether the recovered rows could not be read at the start. The engine may then acknowledge any row at once, so
-    /// each append is committed at once.
+    /// Whether the recovered rows could not be read, or were not durable yet, at the start. The engine may then
+    /// acknowledge any row at once, so each append is committed at once.
     has_unknown_rows: AtomicBool,
     is_next_scan_slow: AtomicBool,
 }
@@ -158,6 +158,9 @@ impl Ghosted {
     /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
     /// that it already has without writing them again. If it cannot read them, `on_disk` is asked instead.
     ///
+    /// On a full disk, the start cannot write the log's last commit again, which a failed fsync may have dropped. The
+    /// recovered rows then become durable only with the next commit that succeeds.
+    ///
     /// # Errors
     /// Describes the first missing row.
     pub fn check_start(
@@ -170,7 +173,10 @@ impl Ghosted {
         unfinished.iter().for_each(|deletion| self.discard(deletion));
         let unread = Ghost::default();
         match self.check(values, owed)? {
-            Some(there) => self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value))),
+            Some(there) => {
+                self.pending.lock().extend(there.into_iter().map(|((id, t), value)| (id, t, value)));
+                self.has_unknown_rows.store(self.commit().is_err(), Relaxed);
+            }
             None => {
                 self.has_unknown_rows.store(true, Relaxed);
                 unread.keep(on_disk());

@@ -115,4 +115,12 @@ pub const ALL: &[Regression] = &[
     // The simulator gave every new copy the bad sector of the first file with its name.
     ("a block that is copied again is complete", 24_000_000_009),
     ("a block that is copied again is readable", 24_000_000_020),
+    // A full disk kept the log from being created, and the next start reported it as lost.
+    ("a log that was never created is not missing", 646_650_260),
+    // The simulator took the rows for durable, although the engine did not.
+    ("a start on a full disk replays rows that a failed fsync has dropped", 646_649_849),
+    // The simulator never emptied the log's buffer between the two appends of a write.
+    ("new series are written beside known ones that fill the buffer", 646_651_174),
+    // The simulator shrank the frames but not the batches, which then had too many frames for the write timeout.
+    ("a restore ends with small frames", 31_472_797_623),
 ];

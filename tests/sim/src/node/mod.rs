@@ -57,7 +57,7 @@ pub struct Process {
     /// Work queues of the threads that run their work in order.
     queues: BTreeMap<Thread, VecDeque<Work>>,
     numbers: u64,
-    rng: Random,
+    pub(super) rng: Random,
 }
 
 /// Returns the `host:port` of a machine.

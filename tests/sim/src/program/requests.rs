@@ -137,6 +137,7 @@ impl Api {
                 let mut checked = Batch::clone(&batch);
                 only.iter().for_each(|index| checked.series[*index as usize].checked = true);
                 batch = Arc::new(checked);
+                self.await_label_checks().await;
             }
         }
         let mut accepted = Vec::new();
@@ -149,6 +150,20 @@ impl Api {
             .host
             .with(move |_, out| writes::acknowledge(out, (&rows, &batch), &accepted, consistency, since_ms))
             .await)
+    }
+
+    /// Sometimes lets a sync pass, as a real commit thread takes the log's buffer while labels are checked.
+    ///
+    /// Otherwise the known series of a write would fill a small buffer in every retry, and keep its new series out.
+    async fn await_label_checks(&self) {
+        let until_ms = self.host.with(|process, out| {
+            let swarm = &out.env.swarm;
+            let is_slow = swarm.capacities.log_bytes.is_some() && process.rng.percent(50);
+            is_slow.then_some(out.now_ms() + swarm.disk.sync_most_ms + 1)
+        });
+        if let Some(until_ms) = until_ms.await {
+            self.host.wake_at(until_ms).await;
+        }
     }
 
     async fn read(&self, wanted: Wanted) -> Answer {
