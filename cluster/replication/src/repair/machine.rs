@@ -13,7 +13,6 @@ use crate::bootstrap::Period;
 use cluster_core::loss::Compared;
 use cluster_core::machine::{Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
-use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
 use cluster_core::wire::Id;
 use model::{Damage, Lane, Shard, TimeRange};
@@ -957,11 +956,13 @@ fn has_summaries(view: &View) -> bool {
 }
 
 /// Returns the other replicas that have a complete copy of `shard`, or none if this node does not hold the shard.
+///
+/// A replica that is being dropped serves no reads. It counts here, because it may have the only other copy of a row.
 fn others(view: &View, shard: Shard) -> Vec<NodeId> {
     if !holds(view, shard) {
         return Vec::new();
     }
-    let (mut may, _) = readers(view.placement.replicas(shard), Consistency::Majority);
-    may.retain(|node| *node != view.me);
-    may
+    let mut others = view.placement.holding(shard);
+    others.retain(|node| *node != view.me);
+    others
 }

@@ -32,6 +32,34 @@ fn damage_is_repaired_only_after_a_majority_of_the_others_was_pulled() {
 }
 
 #[test]
+fn damage_waits_for_a_replica_that_is_being_dropped() {
+    let mut net = Net::new(3, 3, 2);
+    let all = Memory::new(SHARDS);
+    let shard = id(1).shard(SHARDS);
+    let [damaged, _, leaving] = net.holders(shard)[..] else { panic!("the shard lacks three copies") };
+    // The damaged and the leaving replica acknowledged the row.
+    let old = WALL - 90 * 24 * 3_600_000;
+    put(&net, &all, 1, old, 1.0, 0b100);
+    net.nodes[damaged].replica.damage_at(damage(5, 1, TimeRange::new(old, old)));
+
+    let begin = Change::Begin { shard, from: Some(net.nodes[leaving].view.me), to: None };
+    for node in 0..3 {
+        let view = Arc::make_mut(&mut net.nodes[node].view);
+        view.placement = view.placement.change(&[begin]).unwrap();
+        net.start(node);
+    }
+    net.kill(leaving);
+    net.run(100_000);
+    assert_eq!(net.nodes[damaged].replica.damage().len(), 1);
+
+    net.start(leaving);
+    net.nodes[leaving].replica.put(&series(1), &[(old, 1.0)]);
+    net.run(100_000);
+    assert_eq!(net.nodes[damaged].replica.damage(), []);
+    assert!(net.nodes[damaged].replica.content() == all.content());
+}
+
+#[test]
 fn damage_heals_within_a_minute_though_nothing_else_is_due() {
     let mut net = Net::new(3, 3, 3);
     let all = Memory::new(SHARDS);
