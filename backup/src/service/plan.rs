@@ -251,7 +251,19 @@ impl Service {
 
     /// Returns a namespace that has data which the `saved` settings would hide.
     fn find_hidden<'a>(&self, view: &View, saved: &'a Settings) -> Result<Option<&'a str>> {
-        let now = Some(self.now_ms() as i64);
+        // If the clock is doubted, either it or the source that contradicts it may be right.
+        let own_ms = self.now_ms() as i64;
+        let other_ms = self.parts.clock.doubt().map(|doubt| own_ms.saturating_sub(doubt.ahead_ms()));
+        for now_ms in [own_ms].into_iter().chain(other_ms) {
+            if let Some(name) = self.find_hidden_at(view, saved, now_ms)? {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    fn find_hidden_at<'a>(&self, view: &View, saved: &'a Settings, now_ms: i64) -> Result<Option<&'a str>> {
+        let now = Some(now_ms);
         for (name, saved) in &saved.namespaces {
             let Some(before) = Lifetimes::of(view, name, now) else { continue };
             for (matchers, rows) in
