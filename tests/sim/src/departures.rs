@@ -179,7 +179,10 @@ impl World {
     /// the node cannot be drained.
     pub(crate) fn has_room(&self, without: NodeId, coming: usize) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
-        let stays = |(node, peer): &(&NodeId, &Peer)| **node != without && peer.state == NodeState::Up;
+        // The cluster may not have noticed a loss yet.
+        let stays = |(node, peer): &(&NodeId, &Peer)| {
+            **node != without && peer.state == NodeState::Up && !self.env.lost.contains_key(node)
+        };
         view.nodes.iter().filter(stays).count() + coming >= usize::from(view.replication_factor)
     }
 

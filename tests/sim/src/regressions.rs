@@ -123,4 +123,8 @@ pub const ALL: &[Regression] = &[
     ("new series are written beside known ones that fill the buffer", 646_651_174),
     // The simulator shrank the frames but not the batches, which then had too many frames for the write timeout.
     ("a restore ends with small frames", 31_472_797_623),
+    // The simulator counted a node whose disk it had destroyed, and so asked for a drain that had no destination.
+    ("a drain waits for enough nodes", 1_058_452_046),
+    // Only the remaining replica was asked, although the damaged and the leaving one had acknowledged the row.
+    ("damage is not repaired without the replica that is being dropped", 22_419_545_568),
 ];

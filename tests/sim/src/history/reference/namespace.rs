@@ -141,6 +141,10 @@ impl Namespace {
         self.revise(|key, promise| {
             let was_visible = promise.is_visible(key, &old, now);
             let forms = new.forms(key, now);
+            // An announcement has the times of stored rows, and a group is stored at the end of its interval.
+            let stored_until = key.1 + if key.0.is_shadow() { INTERVAL_MAX } else { 0 };
+            let is_announced =
+                |times: &RangeInclusive<i64>| *times.start() <= stored_until && key.1 <= *times.end();
             if key.1 <= new.horizon && promise.forms.contains_key(&RAW) {
                 promise.forms = forms;
                 promise.blame(summarizer);
@@ -151,7 +155,7 @@ impl Namespace {
             } else if was_visible
                 && key.1 <= new.horizon
                 && !forms.is_empty()
-                && announced.as_ref().is_none_or(|times| !times.contains(&key.1))
+                && !announced.as_ref().is_some_and(is_announced)
             {
                 // Other tiers claim to cover the sample's time.
                 let is_finer = forms.keys().last() < promise.forms.keys().last();
