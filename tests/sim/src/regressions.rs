@@ -127,4 +127,6 @@ pub const ALL: &[Regression] = &[
     ("a drain waits for enough nodes", 1_058_452_046),
     // Only the remaining replica was asked, although the damaged and the leaving one had acknowledged the row.
     ("damage is not repaired without the replica that is being dropped", 22_419_545_568),
+    // The leader took it for dead, and the nodes that still heard it kept it from being declared lost.
+    ("a node that can only call is emptied although it sends no heartbeats", 26_022_198_633),
 ];
