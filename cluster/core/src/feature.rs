@@ -40,6 +40,7 @@ impl Feature {
             Feature::Rollups => 6,
             // Released in 0.3.0.
             Feature::ImportsDuringBackups | Feature::Gaps => 7,
+            // Released in 0.4.0.
             Feature::RepairSums => 8,
         }
     }

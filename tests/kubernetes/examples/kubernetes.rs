@@ -20,10 +20,10 @@ fn main() -> Result<ExitCode> {
     let dir = tempfile::tempdir().context("making a temporary folder")?;
     tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
     let programs = [
-        ("sarsen:0.3.0", binary()),
+        ("sarsen:0.4.0", binary()),
         ("sarsen:1", binary()),
         ("sarsen:2", binary()),
-        ("sarsen-operator:0.3.0", operator_binary()),
+        ("sarsen-operator:0.4.0", operator_binary()),
         ("sarsen-operator:2", operator_binary()),
     ];
     let images = programs.map(|(image, program)| (image.to_owned(), program)).into();

@@ -18,8 +18,8 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
     let images = [
-        ("sarsen:0.3.0", binary()),
-        ("sarsen-operator:0.3.0", operator_binary()),
+        ("sarsen:0.4.0", binary()),
+        ("sarsen-operator:0.4.0", operator_binary()),
         ("sarsen-operator:next", operator_binary()),
     ];
     let images = images.map(|(image, program)| (image.to_owned(), program)).into();

@@ -41,7 +41,7 @@ fn mask_variable_parts(text: &str) -> String {
 #[test]
 fn every_form_of_an_age_is_masked() {
     for age in ["59s", "2m59s", "3m", "12m", "3h1m"] {
-        assert_eq!(mask_variable_parts(&format!("0.3.0   {age:5}   ready")), "0.3.0   AGE   ready\n");
+        assert_eq!(mask_variable_parts(&format!("0.4.0   {age:5}   ready")), "0.4.0   AGE   ready\n");
     }
 }
 
@@ -73,7 +73,7 @@ fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
         text if text.contains("there are a, b, c: correct topology.values") => Ok(()),
         text => Err(text),
     });
-    let mut corrected = sample.replace("sarsen:0.3.0", "sarsen:1");
+    let mut corrected = sample.replace("sarsen:0.4.0", "sarsen:1");
     for zone in ["a", "b", "c"] {
         corrected = corrected.replace(&format!("zone-{zone}"), zone);
     }
