@@ -47,7 +47,7 @@ const OTHERS: [(&str, &[&str]); 12] = [
 ];
 
 /// Environment variables that do not correspond to a configuration key.
-const VARIABLES: [&str; 16] = [
+const VARIABLES: [&str; 17] = [
     "SARSEN_TEST_DATA",
     "SARSEN_NAMESPACE",
     "SARSEN_PROFILE",
@@ -58,6 +58,7 @@ const VARIABLES: [&str; 16] = [
     "SARSEN_CERT_FILE",
     "SARSEN_KEY_FILE",
     "SARSEN_OLD_BIN",
+    "SARSEN_0_3_BIN",
     "SARSEN_0_2_BIN",
     "SARSEN_OLDER_BIN",
     "SARSEN_EARLY_BIN",

@@ -304,6 +304,18 @@ fn a_cluster_of_a18d74f9_keeps_its_data() {
     is_gone_on_with("a18d74f9-cluster");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_37657191_keeps_its_data() {
+    is_gone_on_with("37657191-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_37657191_keeps_its_data() {
+    is_gone_on_with("37657191-cluster");
+}
+
 /// Asserts that a node has the recorded results, the settings and the rules of a `COMMIT-features` fixture.
 fn check_features(release: &str, client: &Client) {
     let recorded = recorded(release);
@@ -371,6 +383,12 @@ fn a_cluster_of_a18d74f9_keeps_its_namespaces_summaries_rollups_and_rules() {
     check_features_across_restart("a18d74f9-features");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_37657191_keeps_its_namespaces_summaries_rollups_and_rules() {
+    check_features_across_restart("37657191-features");
+}
+
 /// Adds a backup to that of the release, prunes the older one, and restores the newer one.
 fn check_next_backup(release: &str) {
     if !inside() {
@@ -413,6 +431,12 @@ fn a_cluster_of_a18d74f9_continues_and_prunes_its_backups() {
     check_next_backup("a18d74f9-features");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_37657191_continues_and_prunes_its_backups() {
+    check_next_backup("37657191-features");
+}
+
 fn check_restore(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     unpack(dir.path(), release);
@@ -438,6 +462,11 @@ fn a_backup_of_8211c75c_restores_its_namespaces_summaries_rollups_and_rules() {
 #[test]
 fn a_backup_of_a18d74f9_restores_its_namespaces_summaries_rollups_and_rules() {
     check_restore("a18d74f9-features");
+}
+
+#[test]
+fn a_backup_of_37657191_restores_its_namespaces_summaries_rollups_and_rules() {
+    check_restore("37657191-features");
 }
 
 /// The fixture is `a18d74f9-single` with `contents` 3, copies of state files and all end markers. Its log has a sample

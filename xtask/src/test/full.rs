@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The commit of the latest release. Its nodes must run in one cluster with those of this build.
-pub const PREVIOUS_RELEASE: &str = "a18d74f9";
+pub const PREVIOUS_RELEASE: &str = "37657191";
+/// The commit of the last release without the compact log and the sums of repair.
+pub const RELEASE_0_3: &str = "a18d74f9";
 /// The commit of the last release without gaps and digests by the minute.
 pub const RELEASE_0_2: &str = "8211c75c";
 /// The commit of the last release without deduplication, rollups and atomic changes of namespaces.
@@ -95,7 +97,7 @@ pub fn released(commit: &str, variable: &str) -> Result<PathBuf> {
     fs::create_dir_all(&source)?;
     let mut git = workspace::at_root(Command::new("git"));
     output(git.args(["archive", commit, "--output"]).arg(&archive)).context(Missing(
-        "a release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN, SARSEN_0_2_BIN, SARSEN_OLDER_BIN and SARSEN_EARLY_BIN",
+        "a release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN, SARSEN_0_3_BIN, SARSEN_0_2_BIN, SARSEN_OLDER_BIN and SARSEN_EARLY_BIN",
     ))?;
     must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
     println!("building the release {commit} (once)");

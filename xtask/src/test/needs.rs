@@ -60,6 +60,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "test data `rules`" => &[Need::TestData("rules")],
             "test data `data`" => &[Need::TestData("data")],
             "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
+            "release 0.3" => &[Need::Release(full::RELEASE_0_3, "SARSEN_0_3_BIN")],
             "release 0.2" => &[Need::Release(full::RELEASE_0_2, "SARSEN_0_2_BIN")],
             "mkfs.ext4" => &[Need::LoopDevice("mkfs.ext4")],
             "mkfs.xfs" => &[Need::LoopDevice("mkfs.xfs")],

@@ -31,6 +31,11 @@ fn previous_release() -> PathBuf {
     path
 }
 
+/// Returns the binary of the last release without the compact log and the sums of repair.
+fn release_0_3() -> PathBuf {
+    std::env::var_os("SARSEN_0_3_BIN").expect("SARSEN_0_3_BIN is set").into()
+}
+
 fn release_0_2() -> PathBuf {
     std::env::var_os("SARSEN_0_2_BIN").expect("SARSEN_0_2_BIN is set").into()
 }
@@ -56,6 +61,12 @@ fn a_cluster_of_an_older_release_is_upgraded_under_load() {
 #[ignore = "needs release 0.2"]
 fn a_cluster_of_release_0_2_is_upgraded_under_load() {
     upgrade_under_load(release_0_2(), |load, client| assert_eq!(load.check(client), Ok(())));
+}
+
+#[test]
+#[ignore = "needs release 0.3"]
+fn a_cluster_of_release_0_3_is_upgraded_under_load() {
+    upgrade_under_load(release_0_3(), |load, client| assert_eq!(load.check(client), Ok(())));
 }
 
 fn upgrade_under_load(old: PathBuf, check_old_node: fn(&Load, &Client)) {
@@ -224,6 +235,12 @@ fn namespaces_pairs_rules_and_summaries_of_release_0_2_survive_an_upgrade_under_
     upgrade_with_features(release_0_2(), true);
 }
 
+#[test]
+#[ignore = "needs release 0.3"]
+fn namespaces_pairs_rules_and_summaries_of_release_0_3_survive_an_upgrade_under_load() {
+    upgrade_with_features(release_0_3(), true);
+}
+
 fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
     let dir = folder();
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
@@ -312,6 +329,12 @@ fn an_older_release_answers_queries_but_gets_no_fragments_that_need_deduplicatio
 #[ignore = "needs release 0.2"]
 fn release_0_2_answers_queries_beside_writes() {
     query_beside_writes(release_0_2(), 3);
+}
+
+#[test]
+#[ignore = "needs release 0.3"]
+fn release_0_3_answers_queries_beside_writes() {
+    query_beside_writes(release_0_3(), 3);
 }
 
 /// Adds a node that runs `program` to three new nodes. `owners` peers must evaluate the fragments of a deduplicated query.

@@ -205,8 +205,10 @@ fn every_damaged_file_is_recovered_or_reported() {
 
 #[test]
 fn table_covers_a_released_directory_with_all_features_and_notices_another_file() {
-    let dir = folder();
-    crate::released::unpack(dir.path(), "a18d74f9-features");
-    fs::write(dir.path().join("n0/cluster/new"), "").unwrap();
-    assert_eq!(unknown_files(&dir.path().join("n0")), ["cluster/new"]);
+    for release in ["a18d74f9-features", "37657191-features"] {
+        let dir = folder();
+        crate::released::unpack(dir.path(), release);
+        fs::write(dir.path().join("n0/cluster/new"), "").unwrap();
+        assert_eq!(unknown_files(&dir.path().join("n0")), ["cluster/new"], "{release}");
+    }
 }
