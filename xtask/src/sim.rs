@@ -12,13 +12,13 @@ use std::process::{Command, ExitCode};
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Number of seeds that are run to collect the optimisation profile.
 const TRAINING_SEEDS: &str = "100";
-/// The first seed of the ordinary faults, of disk outages, of lasting damage and of sick nodes, each with the number of random seeds
-/// that `cargo xtask test --full` runs.
-const FRESH_SEEDS: [(u64, &str); 4] =
-    [(0, "2000"), (22_000_000_000, "400"), (24_000_000_000, "400"), (26_000_000_000, "400")];
-/// The first seed of the histories, and the number that `cargo xtask test --full` runs.
+/// The first seed of the histories.
 const FIRST_HISTORY: u64 = 30_000_000_000;
-const FULL_HISTORIES: &str = "1000";
+/// Number of seeds of each scenario among which a run of fresh seeds may begin.
+const FRESH_FIRST_MAX: u64 = 1_000_000_000;
+/// Numbers of fresh seeds and histories that `cargo xtask test --full` runs.
+const FULL_SEEDS: u64 = 4_000;
+const FULL_HISTORIES: u64 = 1_000;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -43,6 +43,9 @@ pub struct Options {
     /// The first of them
     #[arg(long, default_value_t = 0, conflicts_with = "one")]
     first: u64,
+    /// Begin at a random seed, and share the seeds among all scenarios
+    #[arg(long, conflicts_with_all = ["one", "first"])]
+    fresh: bool,
     /// How many at a time
     #[arg(long, default_value_t = 2)]
     threads: u64,
@@ -65,15 +68,17 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     } else {
         optimised_simulator()
     };
-    let first =
-        if options.histories && options.first < FIRST_HISTORY { FIRST_HISTORY } else { 0 } + options.first;
+
+    let range = match (options.fresh, options.histories) {
+        (true, true) => fresh_histories(options.seeds),
+        (true, false) => fresh_seeds(options.seeds),
+        (false, true) if options.first < FIRST_HISTORY => range(FIRST_HISTORY + options.first, options.seeds),
+        (false, _) => range(options.first, options.seeds),
+    };
     match (options.seed, &options.script) {
         (_, Some(script)) => command.arg("--script").arg(std::path::absolute(script)?),
         (Some(seed), _) => command.arg("--seed").arg(seed.to_string()),
-        (None, None) => command
-            .args(["--first", &first.to_string()])
-            .args(["--seeds", &options.seeds.to_string()])
-            .args(["--threads", &options.threads.to_string()]),
+        (None, None) => command.args(range).args(["--threads", &options.threads.to_string()]),
     };
     if options.trace {
         command.arg("--trace");
@@ -86,21 +91,29 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 /// Runs a random range of seeds of each scenario in the optimised build.
 pub fn run_fresh_seeds() -> Result<()> {
-    for (first, seeds) in FRESH_SEEDS {
-        let first = (first + (RandomState::new().hash_one(0) >> 34)).to_string();
-        let range = ["--first", &first, "--seeds", seeds];
-        println!("cargo xtask sim {}", range.join(" "));
-        must(optimised_simulator().args(range))?;
-    }
-    Ok(())
+    must(optimised_simulator().args(fresh_seeds(FULL_SEEDS)))
 }
 
 /// Runs a random range of histories in the tests' build.
 pub fn run_histories() -> Result<()> {
-    let first = (FIRST_HISTORY + (RandomState::new().hash_one(0) >> 32)).to_string();
-    let range = ["--first", &first, "--seeds", FULL_HISTORIES];
-    println!("cargo xtask sim --histories {}", range.join(" "));
-    must(debug_simulator()?.args(range))
+    must(debug_simulator()?.args(fresh_histories(FULL_HISTORIES)))
+}
+
+/// Returns the simulator's arguments for `count` seeds from `first` on.
+fn range(first: u64, count: u64) -> Vec<String> {
+    vec!["--first".into(), first.to_string(), "--seeds".into(), count.to_string()]
+}
+
+fn fresh_seeds(count: u64) -> Vec<String> {
+    [range(random_first(), count), vec!["--all-scenarios".into()]].concat()
+}
+
+fn fresh_histories(count: u64) -> Vec<String> {
+    range(FIRST_HISTORY + random_first(), count)
+}
+
+fn random_first() -> u64 {
+    RandomState::new().hash_one(0) % FRESH_FIRST_MAX
 }
 
 /// Builds the simulator with debug assertions, and with the features of the tests, so that it shares their build.

@@ -1,11 +1,12 @@
 //! `cargo xtask sim`: runs seeds of the simulator.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 #[cfg(feature = "planted-bugs")]
 use planted::Bug;
 use sim::Report;
 use sim::history::{self, Script};
-use sim::suite::run_all;
+use sim::scenario;
+use sim::suite::{Tally, run_all};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -26,6 +27,7 @@ fn run() -> Result<ExitCode> {
     let mut shrinks = false;
     let mut first = 0;
     let mut seeds = 1_000;
+    let mut has_all_scenarios = false;
     let mut threads = 2;
     let mut trace = false;
     #[cfg(feature = "planted-bugs")]
@@ -43,6 +45,7 @@ fn run() -> Result<ExitCode> {
             "--first" => first = number()?,
             "--seeds" => seeds = number()?,
             "--threads" => threads = number()? as usize,
+            "--all-scenarios" => has_all_scenarios = true,
             "--trace" => trace = true,
             "--script" => script = Some(read_script(&args.next().context("--script takes a file")?)?),
             "--shrink" => shrinks = true,
@@ -60,7 +63,7 @@ fn run() -> Result<ExitCode> {
                 );
             }
             _ => bail!(
-                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink, --first N, --seeds N and --threads N"
+                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink, --first N, --seeds N, --all-scenarios and --threads N"
             ),
         }
     }
@@ -80,22 +83,43 @@ fn run() -> Result<ExitCode> {
     } else if let Some(seed) = seed {
         return print(&sim::run(seed, trace));
     }
-    let tally = run_all(first..first + seeds, threads, false, prepare);
-    println!("{tally}");
-    let idle =
-        if first >= history::FIRST_SEED { history::missing_effects(&tally.effects) } else { Vec::new() };
+
+    let mut ranges = vec![("seeds", first..first + seeds)];
+    if has_all_scenarios {
+        ensure!(
+            first <= scenario::OFFSET_MAX,
+            "with all scenarios, --first is at most {}",
+            scenario::OFFSET_MAX
+        );
+        ranges = scenario::ALL.iter().map(|scenario| (scenario.name, scenario.seeds(first, seeds))).collect();
+    }
+
+    let mut failed = Vec::new();
+    let mut is_weak = false;
+    for (name, seeds) in ranges {
+        println!("{name}: {seeds:?}");
+        let tally = run_all(seeds, threads, prepare);
+        println!("{tally}");
+        is_weak |= first >= history::FIRST_SEED && print_weaknesses(&tally);
+        failed.extend(tally.failures.iter().map(|report| report.seed));
+    }
+
+    println!("failing seeds: {failed:?}");
+    Ok(if failed.is_empty() && !is_weak { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints the operations and checks that histories have not exercised, and returns whether there are any.
+fn print_weaknesses(tally: &Tally) -> bool {
+    let idle = history::missing_effects(&tally.effects);
     if !idle.is_empty() {
         println!("never took effect, which is a failure unless the run is too short: {idle:?}");
     }
+
     let excused = tally.verdicts.mostly_excused();
     if !excused.is_empty() {
         println!("these checks were mostly excused: {excused:?}");
     }
-    Ok(if tally.failures.is_empty() && idle.is_empty() && excused.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    !idle.is_empty() || !excused.is_empty()
 }
 
 fn read_script(path: &str) -> Result<Script> {

@@ -14,9 +14,8 @@
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
 //! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
-//! The highest seeds run other scenarios: [`rules`](mod@crate::rules), a [`loss`], a [`sick`] node, or a [`history`] of the whole database.
-//! `docs/design/simulation.md` lists the checks and
-//! explains how to replay a run.
+//! Higher seeds run another [`scenario`], or a [`history`] of the whole database.
+//! `docs/design/simulation.md` lists the checks and explains how to replay a run.
 //!
 //! A seed determines every event. Nothing may depend on threads, real clocks, other randomness or hash map order.
 
@@ -45,6 +44,7 @@ pub mod regressions;
 pub mod rot;
 pub mod rules;
 pub mod safe;
+pub mod scenario;
 pub mod schedule;
 pub mod sick;
 pub mod suite;
@@ -60,8 +60,8 @@ mod tests;
 
 use checks::{Check, Violation};
 use clients::ClientRequest;
+use scenario::Scenario;
 use std::collections::BTreeSet;
-use swarm::Swarm;
 use world::World;
 
 /// Time for which clients keep sending new requests after the faults end.
@@ -119,19 +119,15 @@ pub struct Report {
 
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
-    let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
-        history::FIRST_SEED.. => return history::run(&history::generate(seed), with_text),
-        large::FIRST_SEED.. => (large::swarm(Swarm::of(seed)), act),
-        sick::FIRST_SEED.. => (sick::swarm(seed), sick::act),
-        rot::FIRST_SEED.. => (rot::swarm(Swarm::of(seed)), rot::act),
-        outage::FIRST_SEED.. => (outage::swarm(Swarm::of(seed)), act),
-        loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),
-        rules::FIRST_SEED.. => (rules::swarm(seed), rules::act),
-        _ => (Swarm::of(seed), act),
-    };
-    let mut world = World::new(swarm, with_text);
+    if seed >= history::FIRST_SEED {
+        return history::run(&history::generate(seed), with_text);
+    }
+
+    let scenario = Scenario::of(seed);
+    let mut world = World::new((scenario.swarm)(seed), with_text);
     world.begin();
-    scenario(&mut world);
+    (scenario.act)(&mut world);
+
     let (faults, removed, answered) = (world.fault_count(), world.removed(), world.answered());
     let env = world.into_env();
     Report {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Number of seeds between progress reports.
 const PROGRESS_SEEDS: u64 = 500;
@@ -136,40 +136,32 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Runs seeds on `threads` threads, each of which first calls `prepare`. With `stop_early`, starts no seed after the
-/// first failure.
-pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: impl Fn() + Sync) -> Tally {
-    run_more(Tally::default(), seeds, threads, stop_early, prepare)
+/// Runs seeds on `threads` threads, each of which first calls `prepare`. A failure is printed, and ends no other run.
+pub fn run_all(seeds: Range<u64>, threads: usize, prepare: impl Fn() + Sync) -> Tally {
+    run_more(Tally::default(), seeds, threads, prepare)
 }
 
 /// Like [`run_all`], and adds the results to `before`.
-pub fn run_more(
-    before: Tally,
-    seeds: Range<u64>,
-    threads: usize,
-    stop_early: bool,
-    prepare: impl Fn() + Sync,
-) -> Tally {
+pub fn run_more(before: Tally, seeds: Range<u64>, threads: usize, prepare: impl Fn() + Sync) -> Tally {
     let begun = now();
     let all = before.seeds + seeds.end - seeds.start;
-    let (next, stop) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let next = AtomicU64::new(seeds.start);
     let tally = Mutex::new(before);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 prepare();
-                while !stop.load(Relaxed) {
+                loop {
                     let seed = next.fetch_add(1, Relaxed);
                     if seed >= seeds.end {
                         break;
                     }
+
                     let report = guarded(seed);
                     if report.violation.is_some() {
                         println!("{}", describe(&report));
                     }
-                    if report.violation.is_some() && stop_early {
-                        stop.store(true, Relaxed);
-                    }
+
                     let mut tally = tally.lock().expect("BUG: a run panicked outside of its guard");
                     tally.add(report);
                     if tally.seeds.is_multiple_of(PROGRESS_SEEDS) {
@@ -180,6 +172,7 @@ pub fn run_more(
             });
         }
     });
+
     let mut tally = tally.into_inner().expect("BUG: a run panicked outside of its guard");
     tally.real_ms += now().saturating_sub(begun).as_millis() as u64;
     tally.failures.sort_by_key(|report| report.seed);

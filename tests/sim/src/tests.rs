@@ -23,7 +23,7 @@ fn run_batches(first_seed: u64, count: u64, does_enough: impl Fn(&Tally) -> bool
     for batch in 0..10 {
         let first = first_seed + setting("SIM_FIRST", 0) + batch * count;
         println!("seeds {:?}", first..first + count);
-        tally = run_more(tally, first..first + count, 2, false, || ());
+        tally = run_more(tally, first..first + count, 2, || ());
         let failures: Vec<String> = tally.failures.iter().map(describe).collect();
         assert!(failures.is_empty(), "{} of {count} seeds failed\n{}", failures.len(), failures.join("\n"));
         println!("{tally}");
@@ -115,8 +115,12 @@ fn assert_deterministic(seeds: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn what_was_found_once_is_not_there_any_more() {
+    let mut failures = Vec::new();
     for (name, seed) in regressions::ALL {
         let report = guarded(*seed);
-        assert!(report.violation.is_none(), "{name}: {}", describe(&report));
+        if report.violation.is_some() {
+            failures.push(format!("{name}: {}", describe(&report)));
+        }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -38,7 +38,7 @@ pub fn variants(script: Script) -> impl Iterator<Item = Script> {
 /// Runs generated histories, and panics with the shortest script of the first that fails.
 fn run_generated(seeds: Range<u64>) -> Tally {
     println!("seeds {seeds:?}");
-    let tally = run_all(seeds, 2, false, || ());
+    let tally = run_all(seeds, 2, || ());
     if let Some(failure) = tally.failures.first() {
         let (script, message) = shrink(generate(failure.seed)).expect("the failure is not repeatable");
         panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
@@ -117,11 +117,13 @@ fn a_seed_and_its_printed_script_give_the_same_trace() {
 #[test]
 fn saved_scripts_pass() {
     let files = folder().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    let mut failures = Vec::new();
     for file in files {
         if let Some(violation) = run(&saved(&file), false).violation {
-            panic!("{}: {violation}", file.display());
+            failures.push(format!("{}: {violation}", file.display()));
         }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[cfg(feature = "planted-bugs")]
