@@ -13,8 +13,8 @@ use database::Shards;
 use database::namespace::Lifetimes;
 use model::downsample::{Resolution, Tiers};
 use model::{
-    Batch, Deletion, Digest, Labels, Lane, Matcher, Replica, Samples, SeriesKey, Shard, Sink, TimeRange,
-    Timestamp, namespace,
+    AppendOptions, Batch, Deletion, Digest, Labels, Lane, Matcher, Replica, Samples, SeriesKey, Shard, Sink,
+    TimeRange, Timestamp, namespace,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,7 +45,9 @@ fn labels(namespace: &str, number: i64) -> Labels {
 
 /// Runs `fill` with a writer to `engine`.
 fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Result<()>) -> Result<()> {
-    let write = |batch: &Arc<Batch>| Ok(engine.append_replicated(batch, None, engine.deleted()).map(drop)?);
+    let write = |batch: &Arc<Batch>| {
+        Ok(engine.append(batch, AppendOptions::replicated(engine.deleted())).map(drop)?)
+    };
     let tiers = Tiers { horizon: i64::MIN, resolutions: vec![(Resolution::DAY, i64::MIN)] };
     let mut all = Lifetimes::default();
     all.oldest = i64::MIN;

@@ -71,10 +71,10 @@ impl Sink for Copy {
     fn key(&self) -> SeriesKey {
         KEY
     }
-    fn append(&self, _: &Arc<Batch>, _: Option<&[u32]>) -> Result<Appended, Error> {
+    fn append(&self, _: &Arc<Batch>, _: AppendOptions<'_>) -> Result<Appended, Error> {
         Err(Error::Canceled)
     }
-    fn describe(&self, _: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, _: &[Metadata], _: bool) -> Result<(), Error> {
         Ok(())
     }
 }
@@ -104,9 +104,6 @@ impl Source for Copy {
 impl Replica for Copy {
     fn shards(&self) -> u32 {
         SHARDS
-    }
-    fn append_replicated(&self, batch: &Arc<Batch>, only: Option<&[u32]>, _: i64) -> Result<Appended, Error> {
-        self.append(batch, only)
     }
     fn deleted(&self) -> i64 {
         0

@@ -116,6 +116,7 @@ fn path() {
     let view = Arc::new(View { key: KEY, ..View::at_rest(7, NodeId(1), &nodes, 3, placement) });
     let options = WriteOptions {
         is_provisional: false,
+        is_admitted: false,
         bounds: Bounds::ALL,
         consistency: Some(Consistency::Majority),
         dictionary: Arc::new(Dictionary::new(SHARDS)),

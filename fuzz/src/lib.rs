@@ -1,7 +1,7 @@
 //! Helpers shared by the fuzz targets.
 
 use ingest::{Limits, remote_write};
-use model::{Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
+use model::{AppendOptions, Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
 use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Sink for Checked {
         SeriesKey([1, 2, 3, 4])
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
         let mut known = self.known.lock().unwrap();
         let all: Vec<u32> = (0..batch.series.len() as u32).collect();
         let mut appended = Appended {
@@ -38,8 +38,9 @@ impl Sink for Checked {
             written: Written::default(),
             unknown: vec![],
             rejected: vec![],
+            is_admitted: false,
         };
-        for index in only.unwrap_or(&all) {
+        for index in options.only.unwrap_or(&all) {
             let series = &batch.series[*index as usize];
             let labels = batch.labels(series);
             if series.checked {
@@ -58,7 +59,7 @@ impl Sink for Checked {
         Ok(appended)
     }
 
-    fn describe(&self, _: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, _: &[Metadata], _: bool) -> Result<(), Error> {
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use ingest::exposition::{self, Format, Options};
 use ingest::remote_write::encode::{self, Series};
 use ingest::remote_write::{Protocol, Seen, decode, decompress};
 use ingest::{Limits, graphite, influx, otlp, store};
-use model::{Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
+use model::{AppendOptions, Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
 use std::cell::RefCell;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -100,13 +100,13 @@ impl Sink for Known {
         KEY
     }
 
-    fn append(&self, batch: &Arc<Batch>, _: Option<&[u32]>) -> Result<Appended, Error> {
+    fn append(&self, batch: &Arc<Batch>, _: AppendOptions<'_>) -> Result<Appended, Error> {
         let written = Written { floats: batch.values.len() as u64, histograms: 0 };
         let durable = Box::pin(std::future::ready(Ok(())));
-        Ok(Appended { durable, written, unknown: Vec::new(), rejected: Vec::new() })
+        Ok(Appended { durable, written, unknown: Vec::new(), rejected: Vec::new(), is_admitted: false })
     }
 
-    fn describe(&self, _: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, _: &[Metadata], _: bool) -> Result<(), Error> {
         Ok(())
     }
 }
@@ -119,13 +119,20 @@ impl Sink for Unknown {
         KEY
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        let unknown = if only.is_some() { Vec::new() } else { (0..batch.series.len() as u32).collect() };
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
+        let unknown =
+            if options.only.is_some() { Vec::new() } else { (0..batch.series.len() as u32).collect() };
         let durable = Box::pin(std::future::ready(Ok(())));
-        Ok(Appended { durable, written: Written::default(), unknown, rejected: Vec::new() })
+        Ok(Appended {
+            durable,
+            written: Written::default(),
+            unknown,
+            rejected: Vec::new(),
+            is_admitted: false,
+        })
     }
 
-    fn describe(&self, _: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, _: &[Metadata], _: bool) -> Result<(), Error> {
         Ok(())
     }
 }

@@ -3,7 +3,10 @@
 use crate::Limits;
 use crate::problems::{Problems, Reason};
 use crate::series::{self, Fault};
-use model::{Batch, Durable, Error, Labels, Rejection, SeriesKey, Sink, Written, combine_durable, namespace};
+use model::{
+    AppendOptions, Batch, Durable, Error, Labels, Rejection, SeriesKey, Sink, Written, combine_durable,
+    namespace,
+};
 use std::sync::Arc;
 
 /// The outcome of decoding a request, apart from the batch itself.
@@ -120,17 +123,19 @@ pub fn store(
     limits: &Limits,
 ) -> Result<Stored, Error> {
     let Decoded { mut problems, exemplars } = decoded;
-    let mut first = sink.append(batch, None)?;
+    let mut first = sink.append(batch, AppendOptions::default())?;
     if !first.rejected.is_empty() {
         // The rows of unknown series are judged again below, and must count only once.
         let unknown: std::collections::HashSet<_> = first.unknown.iter().collect();
         first.rejected.retain(|rejection| !unknown.contains(&rejection.series));
     }
     let mut written = first.written;
+    let mut is_admitted = first.is_admitted;
     reject(batch, &first.rejected, &mut problems);
     let mut durable = first.durable;
     let mut checked = first.unknown;
     let series_checked = checked.len() as u64;
+
     if !checked.is_empty() {
         if checked.len() == batch.series.len() {
             // No samples were stored, so drop the durability future. It may hold a reference to the batch, which would
@@ -148,19 +153,22 @@ pub fn store(
         }
         checked.retain(|&index| check_one(batch, index as usize, key, &mut canonical, limits, &mut problems));
     }
+
     if !checked.is_empty() {
-        let second = sink.append(batch, Some(&checked))?;
+        let options = AppendOptions { only: Some(&checked), is_admitted, ..AppendOptions::default() };
+        let second = sink.append(batch, options)?;
+        is_admitted = second.is_admitted;
         debug_assert!(second.unknown.is_empty(), "BUG: the sink reported validated series as unknown");
         reject(batch, &second.rejected, &mut problems);
         written = Written {
             floats: written.floats + second.written.floats,
             histograms: written.histograms + second.written.histograms,
         };
-        let (one, two) = (durable, second.durable);
-        durable = Box::pin(async move { combine_durable(one.await, two.await) });
+        durable = Box::pin(async move { combine_durable(durable.await, second.durable.await) });
     }
+
     if !batch.metadata.is_empty() {
-        sink.describe(&batch.metadata)?;
+        sink.describe(&batch.metadata, is_admitted)?;
     }
     let kept = if batch.exemplars.is_empty() { 0 } else { sink.append_exemplars(&batch.exemplars)? };
     Ok(Stored {

@@ -55,7 +55,9 @@ pub use replica::{Arrival, BlockPage, Damage, Forgotten, Recovery, Replica};
 pub use resources::memory::{Account, Denied, Ledger, Pressure, Reservation, Share};
 pub use sealed::{BLOCK_PAGE, Import, SealedBlock, SealedBlocks};
 pub use shards::ShardSet;
-pub use sink::{Appended, Durable, RejectReason, Rejection, Sink, Written, combine_durable};
+pub use sink::{
+    AppendOptions, AppendOrigin, Appended, Durable, RejectReason, Rejection, Sink, Written, combine_durable,
+};
 pub use source::{LabelQuery, Limited, Samples, Selection, SeriesSet, Source};
 pub use table::Table;
 pub use time::{TimeRange, Timestamp};

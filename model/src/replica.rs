@@ -1,8 +1,7 @@
 //! The operations that a cluster needs from one node's engine, in addition to [`Sink`] and [`Source`].
 
 use crate::{
-    Appended, Batch, Deletion, Digest, Error, Ledger, Matcher, SealedBlocks, SeriesId, Shard, Sink, Source,
-    TimeRange,
+    Batch, Deletion, Digest, Error, Ledger, Matcher, SealedBlocks, SeriesId, Shard, Sink, Source, TimeRange,
 };
 use std::sync::Arc;
 
@@ -10,38 +9,6 @@ use std::sync::Arc;
 pub trait Replica: Sink + Source {
     /// Returns the number of shards.
     fn shards(&self) -> u32;
-
-    /// Like [`Sink::append`], for rows that another node has accepted. All are kept, regardless of this node's clock.
-    ///
-    /// `deleted` is the number of the last deletion applied at the rows' origin. Returns [`Error::Busy`] if this
-    /// replica has applied a later deletion, which might cover the rows.
-    fn append_replicated(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: i64,
-    ) -> Result<Appended, Error>;
-
-    /// Like [`Replica::append_replicated`], for rows that fill a gap. Their series take no place under the series limit.
-    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
-        self.append_replicated(batch, None, deleted)
-    }
-
-    /// Appends a further piece of a write that this replica has begun: like [`Replica::append_replicated`] with
-    /// `deleted`, and like [`Sink::append`] without.
-    ///
-    /// A full log buffer does not refuse it, because the earlier pieces would fill the buffer again in every retry.
-    fn append_continued(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: Option<i64>,
-    ) -> Result<Appended, Error> {
-        match deleted {
-            Some(deleted) => self.append_replicated(batch, only, deleted),
-            None => self.append(batch, only),
-        }
-    }
 
     /// Returns the ledger in which work on this replica counts its memory.
     fn ledger(&self) -> Ledger {

@@ -67,7 +67,7 @@ pub trait SealedBlocks: Send + Sync {
 
     /// Starts importing a block, or resumes after a restart by verifying the pages already on disk. Returns
     /// [`Error::Corrupt`] if `tail` is invalid or belongs to another block or shard. For `deleted`, see
-    /// [`crate::Replica::append_replicated`].
+    /// [`crate::AppendOrigin::Replica`].
     fn begin_import(
         &self,
         shard: Shard,

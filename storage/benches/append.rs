@@ -46,7 +46,7 @@ fn main() {
                         *value =
                             [i as f64, (i * 1000 + scrape * (i % 97)) as f64, wave / 100.0][i % 3].to_bits();
                     }
-                    last = Some(engine.append(batch, None).unwrap());
+                    last = Some(engine.append(batch, Default::default()).unwrap());
                 }
                 assert!(last.is_some_and(|l| l.unknown.is_empty() && l.rejected.is_empty()));
             }

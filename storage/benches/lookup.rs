@@ -65,7 +65,7 @@ fn fill(engine: &Engine, series: usize, scrapes: std::ops::Range<i64>) {
             let counter = (i * 1000 + scrape as usize * (i % 97)) as f64;
             *value = [i as f64, counter, wave / 100.0][i % 3].to_bits();
         }
-        let appended = engine.append(&batch, None).unwrap();
+        let appended = engine.append(&batch, Default::default()).unwrap();
         assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
         drop(appended);
         engine.commit().unwrap();

@@ -7,7 +7,8 @@
 mod support;
 
 use model::{
-    Batch, Digest, Matcher, Replica, Samples, Selection, SeriesId, Shard, Sink, Source, TimeRange, Timestamp,
+    AppendOptions, Batch, Digest, Matcher, Replica, Samples, Selection, SeriesId, Shard, Sink, Source,
+    TimeRange, Timestamp,
 };
 use std::hint::black_box;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ fn fill(engine: &Engine, series: usize, replicated: bool) -> f64 {
                 *value = [i as f64, counter, wave / 100.0][i % 3].to_bits();
             }
             let appended = match replicated {
-                true => engine.append_replicated(batch, None, 0),
-                false => engine.append(batch, None),
+                true => engine.append(batch, AppendOptions::replicated(0)),
+                false => engine.append(batch, AppendOptions::default()),
             };
             let appended = appended.unwrap();
             assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
@@ -113,7 +114,7 @@ fn main() {
     for (engine, replicated) in engines.iter().zip([false, true]) {
         let took = fill(engine, series, replicated);
         let each = took * 1e9 / (samples - series as u64) as f64;
-        let what = if replicated { "append_replicated, by id" } else { "append, with labels" };
+        let what = if replicated { "replicated append, by id" } else { "append, with labels" };
         println!("{what}: {each:.1} ns a sample");
     }
     let [engine, peer] = &engines;

@@ -44,7 +44,7 @@ fn create(dir: &Path, series: usize, scrapes: usize) {
             let batches: Vec<_> = batches.collect();
             let (began, cpu_before) = (Instant::now(), cpu());
             for batch in &batches {
-                assert!(engine.append(batch, None).unwrap().rejected.is_empty());
+                assert!(engine.append(batch, Default::default()).unwrap().rejected.is_empty());
             }
             engine.commit().unwrap();
             wall += began.elapsed().as_secs_f64();

@@ -74,7 +74,7 @@ fn main() {
                     .iter_mut()
                     .zip(1..)
                     .for_each(|(bits, i)| *bits = ((t % 9973 * i) as f64).to_bits());
-                assert!(engine.append(&batch, None).unwrap().rejected.is_empty());
+                assert!(engine.append(&batch, Default::default()).unwrap().rejected.is_empty());
             }
             engine.flush_all().unwrap();
             blocks_max = blocks_max.max(engine.stats().blocks);

@@ -72,7 +72,7 @@ use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
 use cluster_replication::bootstrap::Notice;
 use control::Input;
-use model::{Batch, Sink};
+use model::{AppendOptions, Batch, Sink};
 use parking_lot::Mutex;
 use performer::{Performer, Thread};
 use shared::{Data, Shared};
@@ -191,9 +191,9 @@ impl Node {
         &self,
         consistency: Option<Consistency>,
         batch: &Arc<Batch>,
-        only: Option<&[u32]>,
+        options: AppendOptions<'_>,
     ) -> Write {
-        Write::begin(&self.shared, &self.plain_options(consistency), batch, only)
+        Write::begin(&self.shared, &self.plain_options(consistency), batch, options)
     }
 
     /// Proposes a change to the replicated state. This node need not be the leader.

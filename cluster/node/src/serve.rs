@@ -143,7 +143,7 @@ impl Serving {
             Ok(DescribeMessage::Exemplars(exemplars)) => {
                 data.replica.append_exemplars(&exemplars).map(drop).map_err(text)
             }
-            Ok(DescribeMessage::Metadata(metadata)) => data.replica.describe(&metadata).map_err(text),
+            Ok(DescribeMessage::Metadata(metadata)) => data.replica.describe(&metadata, false).map_err(text),
             Err(malformed) => Err(malformed.to_string()),
         };
         if let Err(why) = kept {

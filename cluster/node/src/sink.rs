@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
 use cluster_replication::write::{by_node, encode_exemplars, encode_metadata, in_frames};
-use model::{Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
+use model::{AppendOptions, Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -47,13 +47,13 @@ impl Sink for ClusterSink {
         self.shared.open_data().replica.key()
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        Write::begin(&self.shared, &self.options, batch, only).append(None)
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
+        Write::begin(&self.shared, &self.options, batch, options).append(None)
     }
 
-    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, metadata: &[Metadata], is_admitted: bool) -> Result<(), Error> {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
-        self.fenced(|| data.replica.describe(metadata))??;
+        self.fenced(|| data.replica.describe(metadata, is_admitted))??;
         if view.nodes.len() > 1 {
             let changed = data.sent_metadata.lock().changed(metadata);
             for some in in_frames(&changed, self.shared.options.bounds.frame_bytes_max) {

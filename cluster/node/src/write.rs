@@ -10,7 +10,8 @@ use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
 };
 use model::{
-    Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Lane, Ledger, Reservation, Share,
+    AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Lane,
+    Ledger, Reservation, Share,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,8 +51,10 @@ impl Write {
         shared: &Arc<Shared>,
         sink: &SinkOptions,
         batch: &Arc<Batch>,
-        only: Option<&[u32]>,
+        AppendOptions { only, origin, is_admitted }: AppendOptions<'_>,
     ) -> Write {
+        assert_eq!(origin, AppendOrigin::Client, "BUG: the rows of a replica were written to the cluster");
+
         let options = &shared.options;
         let bounds = match sink.accepted {
             Accepted::Any => Bounds::RESTORED,
@@ -69,6 +72,7 @@ impl Write {
         let write_options = WriteOptions {
             consistency: sink.consistency,
             is_provisional: sink.is_provisional,
+            is_admitted,
             bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,
@@ -105,6 +109,7 @@ impl Write {
             return Err(Error::Busy(Busy::ConcurrentDeletion));
         }
         let AppendSummary { written, unknown, rejected } = self.request.take_summary();
+        let is_admitted = self.request.is_admitted();
         if !self.is_internal {
             self.shared.samples.fetch_add(written.floats + written.histograms, Ordering::Relaxed);
         }
@@ -121,7 +126,7 @@ impl Write {
                 Box::pin(async { answer.await.unwrap_or_else(|_| Err(stopped())) })
             }
         };
-        Ok(Appended { durable, written, unknown, rejected })
+        Ok(Appended { durable, written, unknown, rejected, is_admitted })
     }
 
     /// Runs until no replica's response is outstanding, and returns the result for the client.

@@ -16,8 +16,8 @@ use cluster_transport::{Kind, Listener};
 use disk::CrashVfs;
 use model::fragment::{Fragment, Part};
 use model::{
-    Account, Deletion, Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey,
-    ShardSet, Source as _, TimeRange, Timestamp,
+    Account, AppendOptions, Deletion, Error as DataError, Labels, Matcher, Replica as _, Samples, Selection,
+    SeriesKey, ShardSet, Sink, Source as _, TimeRange, Timestamp,
 };
 use parking_lot::Mutex;
 use std::ops::ControlFlow;
@@ -167,7 +167,7 @@ async fn write(
     at: i64,
 ) -> Result<(), DataError> {
     let batch = batch_with_key(node.view().key, &series(count, at));
-    let appended = node.sink(consistency).append(&batch, None)?;
+    let appended = node.sink(consistency).append(&batch, AppendOptions::default())?;
     assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
     assert_eq!(appended.written.floats, count as u64);
     timeout(LONG, appended.durable).await.expect("neither yes nor no")
@@ -227,17 +227,41 @@ async fn a_cluster_of_one_takes_writes_at_once_and_remembers_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_log_buffer_takes_the_second_append_of_an_admitted_write_only() {
+    let mut machine = Machine::new(1);
+    let running = machine.start(|_| ()).await;
+    write(&running.node, None, 1, NOW).await.unwrap();
+    running.memory.shrink_log();
+    running.memory.lag(true);
+    let sink = running.node.sink(None);
+    let batch = batch_with_key(running.node.view().key, &series(2, NOW + 1));
+
+    let first = sink.append(&batch, AppendOptions { only: Some(&[0]), ..Default::default() }).unwrap();
+    let rest = AppendOptions { only: Some(&[1]), ..Default::default() };
+    assert!(matches!(sink.append(&batch, rest), Err(DataError::Busy(model::Busy::LogBacklog))));
+    let second = sink.append(&batch, AppendOptions { is_admitted: first.is_admitted, ..rest }).unwrap();
+
+    assert_eq!(second.written.floats, 1);
+    running.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
     let mut machines: Vec<Machine> = (1..=3).map(Machine::new).collect();
     let mut running = vec![machines[0].start(|_| ()).await];
     let node = &running[0].node;
     let key = node.view().key;
     // An empty batch, as from a request with only metadata.
-    node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
+    node.sink(None)
+        .append(&batch_with_key(key, &[]), AppendOptions::default())
+        .unwrap()
+        .durable
+        .await
+        .unwrap();
     // An unknown series that is never resent, as happens when its labels fail validation.
     let mut unchecked = (*batch_with_key(key, &series(1, NOW))).clone();
     unchecked.series[0].checked = false;
-    let appended = node.sink(None).append(&Arc::new(unchecked), None).unwrap();
+    let appended = node.sink(None).append(&Arc::new(unchecked), AppendOptions::default()).unwrap();
     assert_eq!(appended.unknown, [0]);
     appended.durable.await.unwrap();
     assert!(!node.view().has_data);
@@ -248,7 +272,14 @@ async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
     }
     until(|| running.iter().all(|running| is_whole(&running.node, 3))).await;
     // An empty write does not mark a cluster of several nodes as having data either.
-    running[1].node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
+    running[1]
+        .node
+        .sink(None)
+        .append(&batch_with_key(key, &[]), AppendOptions::default())
+        .unwrap()
+        .durable
+        .await
+        .unwrap();
     assert!(!running[1].node.view().has_data);
     write(&running[1].node, None, 1, NOW).await.unwrap();
     assert!(running[1].node.view().has_data);
@@ -271,7 +302,7 @@ async fn a_first_write_that_only_this_node_keeps_is_noted_too() {
         .collect();
     assert!(!mine.is_empty());
     let batch = batch_with_key(view.key, &mine);
-    let appended = node.sink(None).append(&batch, None).unwrap();
+    let appended = node.sink(None).append(&batch, AppendOptions::default()).unwrap();
     timeout(LONG, appended.durable).await.unwrap().unwrap();
     assert!(node.view().has_data, "what was acknowledged could be left behind by another placement");
 
@@ -420,11 +451,11 @@ async fn a_sample_of_a_known_series_takes_at_most_twelve_bytes_on_the_wire_to_ea
     };
     let sink = running[0].node.sink(Some(Consistency::All));
     for at in 0..3 {
-        sink.append(&request(NOW + at), None).unwrap().durable.await.unwrap();
+        sink.append(&request(NOW + at), AppendOptions::default()).unwrap().durable.await.unwrap();
     }
     let before = sent();
     for at in 0..REQUESTS as i64 {
-        sink.append(&request(NOW + 1000 + at), None).unwrap().durable.await.unwrap();
+        sink.append(&request(NOW + 1000 + at), AppendOptions::default()).unwrap().durable.await.unwrap();
     }
     // Counts requests and responses, but not the HTTP/2 overhead of 9 bytes per 64 KiB.
     let each = (sent() - before) as f64 / (2 * SERIES * REQUESTS) as f64;
@@ -448,9 +479,10 @@ async fn a_write_with_more_new_labels_than_a_frame_holds_reaches_every_replica()
     let mut unchecked = model::Batch::clone(&checked);
     unchecked.series.iter_mut().for_each(|one| one.checked = false);
     let sink = running[0].node.sink(Some(Consistency::All));
-    let first = sink.append(&Arc::new(unchecked), None).unwrap();
+    let first = sink.append(&Arc::new(unchecked), AppendOptions::default()).unwrap();
     assert_eq!(first.unknown, (0..SERIES as u32).collect::<Vec<_>>());
-    let appended = sink.append(&checked, Some(&first.unknown)).unwrap();
+    let appended =
+        sink.append(&checked, AppendOptions { only: Some(&first.unknown), ..Default::default() }).unwrap();
     assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
     assert_eq!(appended.written.floats, SERIES as u64);
     timeout(LONG, appended.durable).await.expect("neither yes nor no").unwrap();
@@ -471,17 +503,17 @@ async fn a_node_that_comes_back_hears_of_the_metric_families_that_it_missed() {
     let knows = |memory: &Memory, name: &str| !memory.metadata(Some(name)).unwrap().is_empty();
     let (mut machines, mut running) = three().await;
     let sink = running[0].node.sink(None);
-    sink.describe(&[family("early")]).unwrap();
+    sink.describe(&[family("early")], false).unwrap();
     until(|| running.iter().all(|one| knows(&one.memory, "early"))).await;
     let third = running.pop().unwrap();
     let address = third.node.address();
     third.kill().await;
-    sink.describe(&[family("missed")]).unwrap();
+    sink.describe(&[family("missed")], false).unwrap();
     until(|| knows(&running[1].memory, "missed")).await;
     running.push(machines[2].start(|options| options.listen = address).await);
     // Clients resend the same metadata periodically.
     until(|| {
-        sink.describe(&[family("early"), family("missed")]).unwrap();
+        sink.describe(&[family("early"), family("missed")], false).unwrap();
         knows(&running[2].memory, "missed")
     })
     .await;
@@ -590,6 +622,43 @@ async fn any_node_takes_changes_and_all_see_them() {
     for one in &running {
         one.node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_node_learns_missed_settings_before_it_opens_its_data() {
+    let (machines, mut running) = three().await;
+    until(|| running.iter().all(|one| one.node.view().voters.len() == 3)).await;
+    let listen = running[2].node.address();
+    running.remove(2).kill().await;
+    let namespace = Namespace { write: Consistency::All, ..Namespace::default() };
+    running[0].node.propose(Command::ApplyNamespace { name: "default".into(), namespace }).await.unwrap();
+
+    let options = Options { listen, refresh_timeout: LONG, ..machines[2].options() };
+    let boot = machines[2].boot(options).await.unwrap();
+    assert_eq!(boot.view().namespaces["default"], namespace);
+    for one in &running {
+        one.node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_node_serves_without_a_leader() {
+    let (mut machines, running) = three().await;
+    write(&running[0].node, Some(Consistency::All), 3, NOW).await.unwrap();
+    until(|| running[0].node.view().voters.len() == 3).await;
+    // The log is synced with this entry, so the restarted node knows that the cluster has data.
+    let command = Command::ApplyNamespace { name: "default".into(), namespace: Namespace::default() };
+    running[0].node.propose(command).await.unwrap();
+    for one in running {
+        one.kill().await;
+    }
+
+    let alone = machines[0].start(|options| options.refresh_timeout = Duration::from_millis(200)).await;
+    assert_eq!(alone.node.view().leader, None);
+    write(&alone.node, Some(Consistency::One), 3, NOW + 1).await.unwrap();
+    let options = ReadOptions { consistency: Some(Consistency::One), ..ReadOptions::default() };
+    assert_eq!(read(&alone.node, options).await.unwrap().0, 6);
+    alone.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -718,7 +787,10 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     let first = machines[0].start(|_| ()).await;
     let key = first.node.view().key;
     let append = |at: i64| {
-        first.memory.append_replicated(&batch_with_key(key, &series(50, at)), None, i64::MAX).unwrap();
+        first
+            .memory
+            .append(&batch_with_key(key, &series(50, at)), AppendOptions::replicated(i64::MAX))
+            .unwrap();
     };
     append(NOW);
     until(|| first.memory.commit().is_ok()).await;

@@ -8,10 +8,10 @@ mod sealed;
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use model::{
-    Appended, Batch, BatchSeries, Busy, Damage, Deletion, Digest, Durable, Error, Exemplar, Forgotten,
-    Histogram, HistogramRow, LabelQuery, Labels, Limited, Matcher, Metadata, RejectReason, Rejection,
-    Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source,
-    TimeRange, Written, value::Value,
+    AppendOptions, Appended, Batch, BatchSeries, Busy, Damage, Deletion, Digest, Durable, Error, Exemplar,
+    Forgotten, Histogram, HistogramRow, LabelQuery, Labels, Limited, Matcher, Metadata, RejectReason,
+    Rejection, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard, ShardSet,
+    Sink, Source, TimeRange, Written, value::Value,
 };
 use parking_lot::Mutex;
 use std::cmp::Ordering;
@@ -47,6 +47,9 @@ struct State {
     failure: Option<Error>,
     select_failure: Option<Error>,
     lagging: bool,
+    is_log_small: bool,
+    /// Whether rows wait for a commit.
+    has_pending_rows: bool,
     series_max: Option<usize>,
     damage: Vec<Damage>,
     silent: ShardSet,
@@ -90,6 +93,11 @@ impl Memory {
         self.state.lock().lagging = lagging;
     }
 
+    /// Makes the log's buffer so small that any row fills it until the next commit.
+    pub fn shrink_log(&self) {
+        self.state.lock().is_log_small = true;
+    }
+
     /// Sets the number of series beyond which new series are rejected.
     pub fn limit_series(&self, series_max: Option<usize>) {
         self.state.lock().series_max = series_max;
@@ -118,6 +126,7 @@ impl Memory {
         let mut state = self.state.lock();
         state.live = state.durable.clone();
         state.lost = state.appended;
+        state.has_pending_rows = false;
         std::mem::take(&mut state.wakers).into_iter().for_each(Waker::wake);
     }
 
@@ -132,7 +141,7 @@ impl Memory {
     /// Appends and commits float samples.
     pub fn put(&self, labels: &Labels, samples: &[(i64, f64)]) {
         let batch = batch(&[(labels.clone(), samples.to_vec())]);
-        self.append_replicated(&batch, None, i64::MAX).unwrap_or_else(|error| panic!("{error}"));
+        self.append(&batch, AppendOptions::replicated(i64::MAX)).unwrap_or_else(|error| panic!("{error}"));
         self.commit().unwrap_or_else(|error| panic!("{error}"));
     }
 
@@ -292,11 +301,73 @@ impl Sink for Memory {
         self.key
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        self.append_replicated(batch, only, i64::MAX)
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
+        let mut state = self.check()?;
+        if state.is_log_small && state.has_pending_rows && !options.is_admitted {
+            return Err(Error::Busy(Busy::LogBacklog));
+        }
+        if options.origin.deleted().is_some_and(|deleted| deleted < state.deleted) {
+            return Err(Error::Busy(Busy::ConcurrentDeletion));
+        }
+
+        let all: Vec<u32> = (0..batch.series.len() as u32).collect();
+        let mut written = Written::default();
+        let mut unknown = Vec::new();
+        let mut rejected = Vec::new();
+        let mut idle = 0;
+        for &index in options.only.unwrap_or(&all) {
+            let series = &batch.series[index as usize];
+            let count: usize = state.live.shards.values().map(BTreeMap::len).sum();
+            let room = state.series_max.is_none_or(|max| count < max);
+            let shard = state.live.shards.entry(series.id.shard(self.shards)).or_default();
+            let (_, rows) = match shard.entry(series.id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(_) if !series.checked => {
+                    unknown.push(index);
+                    continue;
+                }
+                Entry::Vacant(_) if !room => {
+                    let times = batch.timestamps[series.floats()].iter().copied();
+                    let more = batch.histograms[series.histograms()].iter().map(|h| h.timestamp);
+                    rejected.push(Rejection {
+                        series: index,
+                        timestamp: times.chain(more).next().unwrap_or(0),
+                        rows: series.floats_len + series.histograms_len,
+                        reason: RejectReason::SeriesLimit,
+                    });
+                    continue;
+                }
+                Entry::Vacant(new) => {
+                    assert_eq!(
+                        series.id,
+                        self.key.id(batch.labels(series)),
+                        "BUG: a series under a foreign id"
+                    );
+                    new.insert((Labels::from_canonical(batch.labels(series)), Rows::new()))
+                }
+            };
+            for row in series.floats() {
+                let value = Value::Float(f64::from_bits(batch.values[row]));
+                idle += u64::from(!put(rows, batch.timestamps[row], value, batch.start(row)));
+            }
+            for row in &batch.histograms[series.histograms()] {
+                let histogram: Histogram = row.histogram.clone();
+                let value = Value::Histogram(Arc::new(histogram));
+                idle += u64::from(!put(rows, row.timestamp, value, row.start));
+            }
+            written.floats += u64::from(series.floats_len);
+            written.histograms += u64::from(series.histograms_len);
+        }
+
+        let has_rows = written != Written::default();
+        state.has_pending_rows |= has_rows;
+        state.appended += 1;
+        state.idle += idle;
+        let durable: Durable = Box::pin(Committed { state: self.state.clone(), number: state.appended });
+        Ok(Appended { durable, written, unknown, rejected, is_admitted: options.is_admitted || has_rows })
     }
 
-    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, metadata: &[Metadata], _: bool) -> Result<(), Error> {
         let mut state = self.check()?;
         state.live.metadata.extend(metadata.iter().map(|m| (m.family.clone(), m.clone())));
         state.appended += 1;
@@ -395,68 +466,6 @@ impl Replica for Memory {
         self.shards
     }
 
-    fn append_replicated(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: i64,
-    ) -> Result<Appended, Error> {
-        let mut state = self.check()?;
-        if deleted < state.deleted {
-            return Err(Error::Busy(Busy::ConcurrentDeletion));
-        }
-        let all: Vec<u32> = (0..batch.series.len() as u32).collect();
-        let (mut written, mut unknown, mut rejected) = (Written::default(), Vec::new(), Vec::new());
-        let mut idle = 0;
-        for &index in only.unwrap_or(&all) {
-            let series = &batch.series[index as usize];
-            let count: usize = state.live.shards.values().map(BTreeMap::len).sum();
-            let room = state.series_max.is_none_or(|max| count < max);
-            let shard = state.live.shards.entry(series.id.shard(self.shards)).or_default();
-            let (_, rows) = match shard.entry(series.id) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(_) if !series.checked => {
-                    unknown.push(index);
-                    continue;
-                }
-                Entry::Vacant(_) if !room => {
-                    let times = batch.timestamps[series.floats()].iter().copied();
-                    let more = batch.histograms[series.histograms()].iter().map(|h| h.timestamp);
-                    rejected.push(Rejection {
-                        series: index,
-                        timestamp: times.chain(more).next().unwrap_or(0),
-                        rows: series.floats_len + series.histograms_len,
-                        reason: RejectReason::SeriesLimit,
-                    });
-                    continue;
-                }
-                Entry::Vacant(new) => {
-                    assert_eq!(
-                        series.id,
-                        self.key.id(batch.labels(series)),
-                        "BUG: a series under a foreign id"
-                    );
-                    new.insert((Labels::from_canonical(batch.labels(series)), Rows::new()))
-                }
-            };
-            for row in series.floats() {
-                let value = Value::Float(f64::from_bits(batch.values[row]));
-                idle += u64::from(!put(rows, batch.timestamps[row], value, batch.start(row)));
-            }
-            for row in &batch.histograms[series.histograms()] {
-                let histogram: Histogram = row.histogram.clone();
-                let value = Value::Histogram(Arc::new(histogram));
-                idle += u64::from(!put(rows, row.timestamp, value, row.start));
-            }
-            written.floats += u64::from(series.floats_len);
-            written.histograms += u64::from(series.histograms_len);
-        }
-        state.appended += 1;
-        state.idle += idle;
-        let durable: Durable = Box::pin(Committed { state: self.state.clone(), number: state.appended });
-        Ok(Appended { durable, written, unknown, rejected })
-    }
-
     fn deleted(&self) -> i64 {
         self.state.lock().deleted
     }
@@ -486,6 +495,7 @@ impl Replica for Memory {
         if !state.lagging && state.committed < state.appended {
             state.durable = state.live.clone();
             state.committed = state.appended;
+            state.has_pending_rows = false;
             std::mem::take(&mut state.wakers).into_iter().for_each(Waker::wake);
         }
         Ok(())
@@ -605,7 +615,8 @@ mod tests {
         let up = labels("up", &[("a", "b")]);
         let id = KEY.id(up.as_bytes());
         memory.put(&up, &[(1, 1.0)]);
-        let mut appended = memory.append(&batch(&[(up, vec![(1, 0.5), (2, 2.0)])]), None).unwrap();
+        let mut appended =
+            memory.append(&batch(&[(up, vec![(1, 0.5), (2, 2.0)])]), AppendOptions::default()).unwrap();
         assert!(!is_durable(&mut appended.durable) && !memory.has_durably(id, 2, 2.0));
         memory.lag(true);
         memory.commit().unwrap();
@@ -622,6 +633,6 @@ mod tests {
         let memory = Memory::new(4);
         let mut batch = Arc::unwrap_or_clone(batch(&[(labels("up", &[]), vec![(1, 1.0)])]));
         batch.series[0].checked = false;
-        assert_eq!(memory.append(&Arc::new(batch), None).unwrap().unknown, [0]);
+        assert_eq!(memory.append(&Arc::new(batch), AppendOptions::default()).unwrap().unknown, [0]);
     }
 }

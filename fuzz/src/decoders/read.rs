@@ -7,8 +7,8 @@ use cluster_replication::read::{
 };
 use disk::CrashVfs;
 use model::{
-    Batch, BatchSeries, LabelQuery, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
-    Timestamp,
+    AppendOptions, Batch, BatchSeries, LabelQuery, Labels, Matcher, Samples, Selection, SeriesSet, Sink,
+    TimeRange, Timestamp,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ pub fn replica(lacks: i64) -> Arc<Engine> {
         });
         batch.bytes.extend_from_slice(labels.as_bytes());
     }
-    engine.append_replicated(&Arc::new(batch), None, i64::MAX).expect("a simulated disk");
+    engine.append(&Arc::new(batch), AppendOptions::replicated(i64::MAX)).expect("a simulated disk");
     engine
 }
 

@@ -284,6 +284,22 @@ fn a_known_series_is_sent_to_the_sink_once() {
     }
 }
 
+#[test]
+fn known_series_that_fill_the_log_buffer_do_not_keep_out_the_rest_of_their_write() {
+    let sink = Memory::default();
+    assert_eq!(send(&sink, Protocol::V1, &[up(&[(1, 1.0)])]).status, 204);
+    *sink.log_room.lock().unwrap() = Some(1);
+
+    let series = [up(&[(2, 1.0)]), Series::new(&[("__name__", "new")], &[(2, 1.0)])];
+    let metadata = [Metadata { family: "new".into(), help: "text".into(), ..Metadata::default() }];
+    let body = encode::compress(&encode::v1(&series, &metadata));
+    assert_eq!(post(&sink, Protocol::V1, &body, &Limits::default()).status, 204);
+    assert_eq!(sink.dump().len(), 2);
+    assert_eq!(sink.metadata(), metadata);
+
+    assert_eq!(post(&sink, Protocol::V1, &body, &Limits::default()).status, 503);
+}
+
 /// Builds a request with a series that uses `refs` and a valid series. The symbols are `"", __name__, up, a`.
 fn with_refs(refs: &[u8]) -> Vec<u8> {
     let mut message = Vec::new();

@@ -2,8 +2,8 @@
 
 use model::value::Value;
 use model::{
-    Appended, Batch, Error, Exemplar, Histogram, Labels, Metadata, RejectReason, Rejection, SeriesId,
-    SeriesKey, Sink, TimeRange, Written, labels,
+    AppendOptions, Appended, Batch, Busy, Error, Exemplar, Histogram, Labels, Metadata, RejectReason,
+    Rejection, SeriesId, SeriesKey, Sink, TimeRange, Written, labels,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub struct Memory {
     pub series_max: usize,
     /// If set, every append fails with this error.
     pub failure: Option<Error>,
+    /// Number of floats that fill the log's buffer, which is never committed. `None` is unlimited.
+    pub log_room: Mutex<Option<u64>>,
     /// The number of series in each append so far.
     pub appends: Mutex<Vec<usize>>,
 }
@@ -41,12 +43,20 @@ impl Default for Memory {
             range: TimeRange::ALL,
             series_max: usize::MAX,
             failure: None,
+            log_room: Mutex::default(),
             appends: Mutex::default(),
         }
     }
 }
 
 impl Memory {
+    fn admit(&self, is_admitted: bool) -> Result<(), Error> {
+        if !is_admitted && *self.log_room.lock().unwrap() == Some(0) {
+            return Err(Error::Busy(Busy::LogBacklog));
+        }
+        Ok(())
+    }
+
     /// Returns the stored data, one line per series: `{labels} timestamp=value…`.
     pub fn dump(&self) -> Vec<String> {
         let series = self.series.lock().unwrap();
@@ -95,13 +105,15 @@ impl Sink for Memory {
         KEY
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
+        self.admit(options.is_admitted)?;
+
         let mut all = self.series.lock().unwrap();
         let everything: Vec<u32> = (0..batch.series.len() as u32).collect();
-        let indices = only.unwrap_or(&everything);
+        let indices = options.only.unwrap_or(&everything);
         self.appends.lock().unwrap().push(indices.len());
         let (mut written, mut unknown, mut rejected) = (Written::default(), Vec::new(), Vec::new());
         for &index in indices {
@@ -167,10 +179,23 @@ impl Sink for Memory {
                 reject(timestamp, rows, reason);
             }
         }
-        Ok(Appended { durable: Box::pin(std::future::ready(Ok(()))), written, unknown, rejected })
+
+        let has_rows = written != Written::default();
+        if let Some(room) = &mut *self.log_room.lock().unwrap() {
+            *room = room.saturating_sub(written.floats);
+        }
+        let is_admitted = options.is_admitted || has_rows;
+        Ok(Appended {
+            durable: Box::pin(std::future::ready(Ok(()))),
+            written,
+            unknown,
+            rejected,
+            is_admitted,
+        })
     }
 
-    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
+    fn describe(&self, metadata: &[Metadata], is_admitted: bool) -> Result<(), Error> {
+        self.admit(is_admitted)?;
         self.metadata.lock().unwrap().extend_from_slice(metadata);
         Ok(())
     }

@@ -50,7 +50,7 @@ fn batch(engine: &Engine, names: &[&str], torn: bool) -> Arc<Batch> {
 
 /// Appends and commits as the server does, and then prints each name as acknowledged.
 fn write(engine: &Engine, names: &[&str]) {
-    let appended = engine.append(&batch(engine, names, false), None).unwrap();
+    let appended = engine.append(&batch(engine, names, false), Default::default()).unwrap();
     assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
     engine.commit().unwrap();
     names.iter().for_each(|name| println!("durable: {name}"));
@@ -63,7 +63,7 @@ fn a_panic_in_the_middle_of_an_append_ends_the_process_and_loses_nothing_acknowl
         let engine = open(Path::new(&dir));
         write(&engine, &["before"]);
         let torn = batch(&engine, &["half", "bug"], true);
-        catch_unwind(AssertUnwindSafe(|| engine.append(&torn, None).is_ok())).unwrap_err();
+        catch_unwind(AssertUnwindSafe(|| engine.append(&torn, Default::default()).is_ok())).unwrap_err();
         // Simulate the sender's retry, which is handled by another thread.
         let again = std::thread::spawn(move || write(&engine, &["half", "later"]));
         return again.join().unwrap();

@@ -9,8 +9,8 @@ use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
-    Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Lane, Metadata, RejectReason, Rejection,
-    SeriesKey, Shard, Sink, TimeRange, Written, value,
+    AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Lane,
+    Metadata, RejectReason, Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use planted::plant;
 use std::cell::RefCell;
@@ -41,33 +41,11 @@ thread_local! {
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// The source of a batch, which determines how it is validated.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Origin {
-    /// A client. Timestamps are checked against the clock, and rejected rows are reported.
-    Writer,
-    /// Another node that already accepted the rows. No row is rejected for its timestamp, because the reply
-    /// acknowledges all of them. The labels of new series are untrusted and are hashed again.
-    Replica {
-        /// Sequence number of the last series deletion that the sending node had applied.
-        deleted: i64,
-        /// Whether the rows fill a gap. They then do not make their series active.
-        is_repair: bool,
-    },
-}
-
-/// The position of a batch in its write. A full log buffer refuses only the first.
-#[derive(Clone, Copy)]
-pub(super) enum Piece {
-    First,
-    Later,
-}
-
 /// The results of an append, accumulated while the batch is processed.
 struct AppendResults {
     now: i64,
     accept: std::ops::RangeInclusive<i64>,
-    origin: Origin,
+    origin: AppendOrigin,
     /// The oldest timestamp that makes a series active.
     current_since: i64,
     active_until: Tick,
@@ -93,49 +71,23 @@ impl Sink for Engine {
         self.key
     }
 
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        self.append_from(Origin::Writer, Piece::First, batch, only)
-    }
-
-    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
-        let _critical = Critical::begin("an append");
-        let is_shared = self.admission.namespaces.counts.lock().has_several();
-        self.metadata.update(&self.wal, metadata, is_shared)
-    }
-
-    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
-        self.wal.health.check_writable()?;
-        let deleted = self.deleted.read();
-        let (oldest, newest) = self.retention.accepted();
-        Ok(self.exemplars.append(deleted.applied(), TimeRange::new(oldest, newest), exemplars))
-    }
-}
-
-impl Engine {
-    pub(super) fn append_from(
-        &self,
-        origin: Origin,
-        piece: Piece,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-    ) -> Result<Appended, Error> {
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
+        let AppendOptions { only, origin, is_admitted } = options;
         let _critical = Critical::begin("an append");
         // The wait for a deletion may be long, so the limits are checked after it.
         let deletion_state = self.deleted.read();
-        let log = match piece {
-            Piece::First => self.wal.admit()?,
-            Piece::Later => self.wal.writable()?,
-        };
+        let log = self.wal.admit(is_admitted)?;
         if self.lacks_room_for(batch) {
             return Err(Error::Busy(Busy::HeadFull));
         }
-        if let Origin::Replica { deleted, .. } = origin {
+        if let Some(deleted) = origin.deleted() {
             deletion_state.admit(deleted)?;
         }
+
         let now = self.clock.now().0;
         let (oldest, newest) = match origin {
-            Origin::Writer => self.retention.accepted(),
-            Origin::Replica { .. } => (i64::MIN, i64::MAX),
+            AppendOrigin::Client => self.retention.accepted(),
+            AppendOrigin::Replica { .. } | AppendOrigin::Repair { .. } => (i64::MIN, i64::MAX),
         };
         plant!(DropByOwnClock if oldest == i64::MIN, let oldest = now.saturating_sub(self.retention.ms()));
         let mut outcomes = AppendResults {
@@ -157,6 +109,7 @@ impl Engine {
             upto: None,
             relaxed: self.admission.namespaces.relaxed(),
         };
+
         let appended = SCRATCH.with_borrow_mut(|scratch| {
             let appended = self.append_all(batch, only, scratch, &mut outcomes);
             if scratch.record.capacity() + size_of_val(&scratch.order[..]) > SCRATCH_BYTES_MAX {
@@ -171,6 +124,7 @@ impl Engine {
         if let Some(reason) = outcomes.must_wait {
             return Err(Error::Busy(reason));
         }
+
         plant!(DropByOwnClock, outcomes.rejected.clear());
         let durable: Durable = match (outcomes.upto, self.wal.durability()) {
             (Some(upto), Durability::Fsync) if outcomes.relaxed.is_none() => {
@@ -180,9 +134,25 @@ impl Engine {
             _ => Box::pin(std::future::ready(Ok(()))),
         };
         let AppendResults { written, unknown, rejected, .. } = outcomes;
-        Ok(Appended { durable, written, unknown, rejected })
+        let is_admitted = is_admitted || written != Written::default();
+        Ok(Appended { durable, written, unknown, rejected, is_admitted })
     }
 
+    fn describe(&self, metadata: &[Metadata], is_admitted: bool) -> Result<(), Error> {
+        let _critical = Critical::begin("an append");
+        let is_shared = self.admission.namespaces.counts.lock().has_several();
+        self.metadata.update(&self.wal, metadata, is_shared, is_admitted)
+    }
+
+    fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
+        self.wal.health.check_writable()?;
+        let deleted = self.deleted.read();
+        let (oldest, newest) = self.retention.accepted();
+        Ok(self.exemplars.append(deleted.applied(), TimeRange::new(oldest, newest), exemplars))
+    }
+}
+
+impl Engine {
     fn append_all(
         &self,
         batch: &Batch,
@@ -286,7 +256,7 @@ impl Engine {
                 outcomes.unknown.push(index);
                 return;
             }
-            None if outcomes.origin != Origin::Writer && !self.has_valid_id(batch, series) => {
+            None if outcomes.origin != AppendOrigin::Client && !self.has_valid_id(batch, series) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
             }
             _ => {}
@@ -501,7 +471,7 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
 
 impl AppendResults {
     fn is_repair(&self) -> bool {
-        matches!(self.origin, Origin::Replica { is_repair: true, .. })
+        matches!(self.origin, AppendOrigin::Repair { .. })
     }
 
     /// Returns the only row of an entry if it needs no further check: it is an accepted float without a start timestamp,

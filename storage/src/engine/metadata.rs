@@ -64,7 +64,13 @@ impl MetadataStore {
 
     /// Stores and logs the entries that changed. Entries that would exceed a limit, or their namespace's share of it, are
     /// ignored.
-    pub fn update(&self, wal: &Wal, metadata: &[Metadata], is_shared: bool) -> Result<(), Error> {
+    pub fn update(
+        &self,
+        wal: &Wal,
+        metadata: &[Metadata],
+        is_shared: bool,
+        is_admitted: bool,
+    ) -> Result<(), Error> {
         let mut known = self.families.lock();
         let mut changed = Vec::new();
         for one in metadata {
@@ -76,7 +82,7 @@ impl MetadataStore {
         if changed.is_empty() {
             return Ok(());
         }
-        let log = wal.admit()?;
+        let log = wal.admit(is_admitted)?;
         let mut reservation = self.reservation.lock();
         // The families and bytes of each namespace are counted only when a limit is near.
         let mut used = BTreeMap::<&str, [u64; 2]>::new();
@@ -150,7 +156,7 @@ impl Engine {
         families.retain(|name| known.get(name).is_some_and(|one| one.rounds >= IDLE_ROUNDS));
         drop(known);
         if !families.is_empty() {
-            self.metadata.remove(&self.wal, &*self.wal.admit()?, &families)?;
+            self.metadata.remove(&self.wal, &*self.wal.admit(false)?, &families)?;
         }
         Ok(families.len())
     }

@@ -1,12 +1,11 @@
 //! The engine's implementation of [`Replica`], the interface used by the cluster.
 
 use super::Engine;
-use super::append::{Origin, Piece};
 use super::read::{Cursors, Selected};
 use crate::block;
 use model::{
-    Appended, Arrival, Batch, BatchSeries, BlockPage, Damage, Deletion, Digest, Error, Forgotten,
-    HistogramRow, Labels, Ledger, Matcher, Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
+    Arrival, Batch, BatchSeries, BlockPage, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels,
+    Ledger, Matcher, Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
 };
 use std::sync::Arc;
 
@@ -18,29 +17,6 @@ const EXPORT_STEP: usize = 256;
 impl Replica for Engine {
     fn shards(&self) -> u32 {
         self.options.shards
-    }
-
-    fn append_replicated(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: i64,
-    ) -> Result<Appended, Error> {
-        self.append_from(Origin::Replica { deleted, is_repair: false }, Piece::First, batch, only)
-    }
-
-    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
-        self.append_from(Origin::Replica { deleted, is_repair: true }, Piece::First, batch, None)
-    }
-
-    fn append_continued(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: Option<i64>,
-    ) -> Result<Appended, Error> {
-        let origin = deleted.map_or(Origin::Writer, |deleted| Origin::Replica { deleted, is_repair: false });
-        self.append_from(origin, Piece::Later, batch, only)
     }
 
     fn ledger(&self) -> Ledger {

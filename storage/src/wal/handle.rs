@@ -74,10 +74,11 @@ impl Wal {
         Ok(self.log())
     }
 
-    /// Returns the log, or an error if the engine is read-only or too many bytes are waiting for an fsync.
-    pub fn admit(&self) -> std::result::Result<Arc<Log>, Error> {
+    /// Returns the log, or an error if the engine is read-only or too many bytes are waiting for an fsync. Only
+    /// the former applies to the rest of a write that [`is_admitted`](model::AppendOptions::is_admitted).
+    pub fn admit(&self, is_admitted: bool) -> std::result::Result<Arc<Log>, Error> {
         let log = self.writable()?;
-        if !log.has_room() {
+        if !is_admitted && !log.has_room() {
             return Err(Error::Busy(model::Busy::LogBacklog));
         }
         Ok(log)

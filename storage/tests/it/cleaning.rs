@@ -4,7 +4,7 @@ use crate::world::*;
 use disk::crash::{Exploration, Survivors};
 use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, OpenMode, Vfs};
-use model::{Deletion, Exemplar, Labels, Matcher, Metadata, Replica, Sink, Source, TimeRange};
+use model::{AppendOptions, Deletion, Exemplar, Labels, Matcher, Metadata, Replica, Sink, Source, TimeRange};
 use std::path::Path;
 use std::sync::Arc;
 use storage::Engine;
@@ -25,7 +25,9 @@ fn leaked(name: &str) -> Labels {
 }
 
 fn describe(engine: &Engine, family: &str, help: &str) {
-    engine.describe(&[Metadata { family: family.into(), help: help.into(), ..Metadata::default() }]).unwrap();
+    engine
+        .describe(&[Metadata { family: family.into(), help: help.into(), ..Metadata::default() }], false)
+        .unwrap();
 }
 
 fn families(engine: &Engine) -> Vec<String> {
@@ -114,7 +116,7 @@ fn a_deleted_value_leaves_statistics_and_help_at_once_and_all_files_with_cleanin
     assert_hidden(&engine, "after cleaning");
     // Only the deletion's sequence number is kept, which suffices to reject replicated rows from before the deletion.
     let late = Arc::new(Rows::default().floats(&*engine, &leaked("m"), &[(5, 1.0)]).0);
-    assert!(engine.append_replicated(&late, None, 0).is_err());
+    assert!(engine.append(&late, AppendOptions::replicated(0)).is_err());
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn workload(acknowledge: Acknowledge) -> History {
         let promise = vfs.operations();
         if step == 3 {
             let family = Metadata { family: "m".into(), help: "Help.".into(), ..Metadata::default() };
-            engine.describe(&[family]).unwrap();
+            engine.describe(&[family], false).unwrap();
         }
         Engine::commit(&engine).unwrap();
         let promise = if acknowledge == Acknowledge::AfterCommit { vfs.operations() } else { promise };

@@ -3,7 +3,9 @@
 use crate::world::*;
 use disk::crash::Exploration;
 use disk::{CrashVfs, OpenMode, Vfs};
-use model::{Error, Labels, Replica, Samples, Selection, Shard, Source, TimeRange, Timestamp};
+use model::{
+    AppendOptions, Error, Labels, Replica, Samples, Selection, Shard, Sink, Source, TimeRange, Timestamp,
+};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -89,7 +91,7 @@ fn bring_back(engine: &Engine, peer: &Engine) {
         while from < series.len() {
             let mut batch = model::Batch::default();
             let next = peer.export(shard, TimeRange::ALL, &series[from..], 1 << 20, &mut batch).unwrap();
-            engine.append_replicated(&Arc::new(batch), None, i64::MAX).unwrap();
+            engine.append(&Arc::new(batch), AppendOptions::replicated(i64::MAX)).unwrap();
             from = next.map_or(series.len(), |next| series.partition_point(|id| *id < next));
         }
     }

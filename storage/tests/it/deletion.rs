@@ -4,8 +4,8 @@ use crate::world::*;
 use disk::crash::{Exploration, Survivors};
 use disk::{CrashVfs, Vfs};
 use model::{
-    Deletion, Digest, Error, LabelQuery, Labels, MatchOp, Matcher, Replica, SealedBlocks, Shard, Sink,
-    Source, TimeRange,
+    AppendOptions, Deletion, Digest, Error, LabelQuery, Labels, MatchOp, Matcher, Replica, SealedBlocks,
+    Shard, Sink, Source, TimeRange,
 };
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -89,14 +89,14 @@ fn rows_that_were_let_in_before_a_deletion_are_refused_after_it() {
     let engine = world.open();
     delete(&engine, deletion(3, "1", TimeRange::ALL));
     let batch = Arc::new(Rows::default().floats(&*engine, &labels("m", 1), &[(5, 1.0)]).0);
-    assert!(matches!(engine.append_replicated(&batch, None, 2), Err(Error::Busy { .. })));
-    assert!(engine.append_replicated(&batch, None, 3).is_ok());
+    assert!(matches!(engine.append(&batch, AppendOptions::replicated(2)), Err(Error::Busy { .. })));
+    assert!(engine.append(&batch, AppendOptions::replicated(3)).is_ok());
     // Repeating the same deletion has no effect.
     delete(&engine, deletion(3, "1", TimeRange::ALL));
     drop(engine);
     let engine = world.open();
     delete(&engine, deletion(3, "1", TimeRange::ALL));
-    assert!(matches!(engine.append_replicated(&batch, None, 2), Err(Error::Busy { .. })));
+    assert!(matches!(engine.append(&batch, AppendOptions::replicated(2)), Err(Error::Busy { .. })));
 }
 
 #[test]

@@ -4,7 +4,8 @@ use crate::world::*;
 use disk::{CrashVfs, OpenMode, Vfs};
 use model::value::Value;
 use model::{
-    Digest, Matcher, Replica, Samples, SealedBlocks, Selection, Shard, ShardSet, Sink, Source, TimeRange,
+    AppendOptions, Digest, Matcher, Replica, Samples, SealedBlocks, Selection, Shard, ShardSet, Sink, Source,
+    TimeRange,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
@@ -96,8 +97,8 @@ fn append(engine: &Engine, row: &Row, replicated: bool) {
     };
     let batch = Arc::new(batch.0);
     let appended = match replicated {
-        true => engine.append_replicated(&batch, None, 0),
-        false => engine.append(&batch, None),
+        true => engine.append(&batch, AppendOptions::replicated(0)),
+        false => engine.append(&batch, AppendOptions::default()),
     };
     let appended = appended.unwrap();
     assert!(appended.unknown.is_empty() && appended.rejected.is_empty());

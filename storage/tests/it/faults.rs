@@ -3,7 +3,7 @@
 use crate::world::*;
 use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, RealVfs};
-use model::{Error, Sink};
+use model::{AppendOptions, Error, Sink};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::task::Poll;
@@ -22,7 +22,7 @@ fn try_write(engine: &Engine, t: i64) -> Result<(), Error> {
     let batch = (0..3).fold(Rows::default(), |b, i| {
         b.floats(engine, &labels("m", i), &[(t, (t * 10 + i64::from(i)) as f64)])
     });
-    let mut appended = engine.append(&Arc::new(batch.0), None)?;
+    let mut appended = engine.append(&Arc::new(batch.0), AppendOptions::default())?;
     let _ = engine.commit();
     match is_durable(&mut appended) {
         Poll::Ready(outcome) => outcome,
@@ -122,7 +122,10 @@ fn the_commit_loop_outlives_a_full_disk_and_ends_with_the_engine() {
     let thread = std::thread::spawn(move || looping.commit_loop());
     let acknowledged = |t: i64| {
         let batch = Rows::default().floats(&*engine, &labels("m", 0), &[(t, (t * 10) as f64)]);
-        engine.append(&Arc::new(batch.0), None).map_err(|_| ()).and_then(|a| wait(a.durable).map_err(|_| ()))
+        engine
+            .append(&Arc::new(batch.0), AppendOptions::default())
+            .map_err(|_| ())
+            .and_then(|a| wait(a.durable).map_err(|_| ()))
     };
     acknowledged(1).unwrap();
     vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/wal/"));
@@ -158,15 +161,21 @@ fn write_that_overflows_the_log_buffer_is_durable_and_only_delays_the_next() {
 
 #[test]
 fn full_log_buffer_takes_the_rest_of_a_write_that_has_begun() {
-    for deleted in [None, Some(0)] {
+    for options in [AppendOptions::default(), AppendOptions::replicated(0)] {
         let (mut world, _) = faulty();
         world.options.wal.pending_bytes_max = 1;
         let engine = world.open();
         let piece =
             |i| std::sync::Arc::new(Rows::default().floats(&*engine, &labels("piece", i), &[(1, 1.0)]).0);
-        engine.append(&piece(0), None).unwrap();
-        model::Replica::append_continued(&*engine, &piece(1), None, deleted).unwrap();
-        assert!(matches!(engine.append(&piece(2), None), Err(Error::Busy(model::Busy::LogBacklog))));
+        let unknown = Rows::default().floats(&*engine, &labels("piece", 0), &[(1, 1.0)]).unchecked();
+        assert!(!engine.append(&Arc::new(unknown.0), options).unwrap().is_admitted);
+
+        let is_admitted = engine.append(&piece(0), options).unwrap().is_admitted;
+        engine.append(&piece(1), AppendOptions { is_admitted, ..options }).unwrap();
+        let family = [model::Metadata { family: "piece".into(), ..Default::default() }];
+        assert!(matches!(engine.describe(&family, false), Err(Error::Busy(model::Busy::LogBacklog))));
+        engine.describe(&family, is_admitted).unwrap();
+        assert!(matches!(engine.append(&piece(2), options), Err(Error::Busy(model::Busy::LogBacklog))));
 
         engine.commit().unwrap();
         drop(engine);

@@ -60,7 +60,7 @@ fn fleet(i: u32) -> Labels {
 /// Writes one sample to each series, and returns how many were stored.
 fn offer(engine: &Engine, labels: impl Fn(u32) -> Labels, series: Range<u32>, t: i64) -> Result<u64, Error> {
     let rows = series.fold(Rows::default(), |rows, i| rows.floats(engine, &labels(i), &[(t, 1.0)]));
-    let appended = engine.append(&Arc::new(rows.0), None);
+    let appended = engine.append(&Arc::new(rows.0), Default::default());
     engine.commit().unwrap();
     Ok(appended?.written.floats)
 }
@@ -375,7 +375,7 @@ fn metadata_and_exemplars_are_bounded_in_bytes() {
     let ((), allocated) = during(|| {
         for i in 0..20_000 {
             let (family, help) = (format!("family{i}"), "h".repeat(500));
-            engine.describe(&[Metadata { family, help, ..Metadata::default() }]).unwrap();
+            engine.describe(&[Metadata { family, help, ..Metadata::default() }], false).unwrap();
             let trace = Labels::from_pairs([("trace_id", &*format!("{i:032}"))]).unwrap();
             let exemplar = model::Exemplar {
                 series: fleet(i / 2),
@@ -404,7 +404,7 @@ fn writes_wait_for_a_stalled_disk_before_the_log_overflows() {
     let engine = world.open();
     let append = |i: u32| {
         let rows = Rows::default().floats(&*engine, &long(i), &[(NOW, 1.0)]);
-        engine.append(&Arc::new(rows.0), None).map(|appended| appended.written.floats)
+        engine.append(&Arc::new(rows.0), Default::default()).map(|appended| appended.written.floats)
     };
     let refused = (0..1_000).find(|&i| append(i).is_err()).expect("the backlog has no limit");
     assert!(matches!(append(refused), Err(Error::Busy(Busy::LogBacklog))));
@@ -423,7 +423,7 @@ fn a_heavy_sender_waits_for_a_flush_and_leaves_room_for_a_light_one() {
         let samples: Vec<_> = (0..1_000).map(sample).collect();
         let rows =
             (0..40).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("heavy", i), &samples));
-        engine.append(&Arc::new(rows.0), None).map(|_| engine.commit().unwrap())
+        engine.append(&Arc::new(rows.0), Default::default()).map(|_| engine.commit().unwrap())
     };
     let refused = (0..500).find(|&n| heavy(n).is_err()).expect("the sender never waits");
     assert!(matches!(heavy(refused), Err(Error::Busy(Busy::HeadFull))));

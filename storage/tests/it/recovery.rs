@@ -25,7 +25,7 @@ fn an_engine_that_was_not_closed_comes_back_with_all_kinds_of_samples() {
         help: "Help.".into(),
         unit: "s".into(),
     };
-    model::Sink::describe(&*engine, std::slice::from_ref(&family)).unwrap();
+    model::Sink::describe(&*engine, std::slice::from_ref(&family), false).unwrap();
     engine.commit().unwrap();
     let before = read_all(&engine);
     assert_eq!(before[&a].floats.len(), 102);

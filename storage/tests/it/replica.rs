@@ -2,12 +2,12 @@
 
 use crate::world::*;
 use disk::CrashVfs;
-use model::{Batch, RejectReason, Replica, SeriesId, Shard, Sink, TimeRange, Written};
+use model::{AppendOptions, Batch, RejectReason, Replica, SeriesId, Shard, Sink, TimeRange, Written};
 use std::sync::Arc;
 use storage::Engine;
 
 fn replicate(engine: &Engine, rows: Rows) -> model::Appended {
-    engine.append_replicated(&Arc::new(rows.0), None, i64::MAX).unwrap()
+    engine.append(&Arc::new(rows.0), AppendOptions::replicated(i64::MAX)).unwrap()
 }
 
 fn memory() -> World {
@@ -125,7 +125,7 @@ fn repair(from: &Engine, to: &Engine, range: TimeRange, bytes_max: usize) -> usi
             parts += 1;
             assert!(batch.series.is_sorted_by(|a, b| a.id < b.id));
             assert!(batch.series.iter().all(|s| s.checked && range_of(&batch, s).is_some()));
-            let appended = to.append_replicated(&Arc::new(batch), None, i64::MAX).unwrap();
+            let appended = to.append(&Arc::new(batch), AppendOptions::replicated(i64::MAX)).unwrap();
             assert!(appended.unknown.is_empty() && appended.rejected.is_empty());
             let Some(next) = next else { break };
             let at = rest.binary_search(&next).unwrap();

@@ -2,7 +2,9 @@
 
 use crate::world::{Rows, World, labels};
 use disk::CrashVfs;
-use model::{Deletion, Labels, Matcher, RejectReason, Replica, TimeRange, namespace, value};
+use model::{
+    AppendOptions, Deletion, Labels, Matcher, RejectReason, Replica, Sink, TimeRange, namespace, value,
+};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -139,7 +141,7 @@ fn backfilled_and_repaired_series_take_no_place() {
     let engine = world.open();
     let repair = |metric| {
         let batch = Arc::new(rows(&engine, metric, 0..500, (NOW, 1.0)).0);
-        assert_eq!(engine.append_repaired(&batch, 0).unwrap().written.floats, 500);
+        assert_eq!(engine.append(&batch, AppendOptions::repaired(0)).unwrap().written.floats, 500);
     };
     repair("before");
     assert_eq!(fill(&engine, "a", NOW), LIMIT);

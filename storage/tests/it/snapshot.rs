@@ -22,7 +22,7 @@ fn a_snapshot_keeps_what_there_was_and_can_be_opened() {
     world.set_now(3 * WINDOW);
     let engine = world.open();
     let family = Metadata { family: "m".into(), help: "Help.".into(), ..Metadata::default() };
-    engine.describe(&[family]).unwrap();
+    engine.describe(&[family], false).unwrap();
     for i in 0..20 {
         write(&engine, &labels("m", i), &[(10, 1.0), (WINDOW + 10, 2.0)]);
     }

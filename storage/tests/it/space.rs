@@ -123,10 +123,10 @@ fn a_node_that_starts_below_the_reserve_is_read_only_at_once() {
     disk.leave(RESERVE - 1);
     let engine = world.open();
     let batch = Arc::new(Rows::default().floats(&*engine, &labels("m", 0), &[(9, 1.0)]).0);
-    assert!(matches!(engine.append(&batch, None), Err(model::Error::ReadOnly { .. })));
+    assert!(matches!(engine.append(&batch, Default::default()), Err(model::Error::ReadOnly { .. })));
     disk.leave(2 * RESERVE);
     engine.maintain().unwrap();
-    assert!(engine.append(&batch, None).is_ok());
+    assert!(engine.append(&batch, Default::default()).is_ok());
 }
 
 #[test]

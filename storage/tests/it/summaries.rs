@@ -5,7 +5,9 @@ use disk::CrashVfs;
 use disk::crash::Exploration;
 use model::downsample::{DAY_MS, Downsampled, Downsampling, Resolution, Tier};
 use model::namespace::{self, DEFAULT};
-use model::{Batch, Deletion, Labels, Lane, Matcher, Replica, Selection, Shard, Source, TimeRange};
+use model::{
+    AppendOptions, Batch, Deletion, Labels, Lane, Matcher, Replica, Selection, Shard, Sink, Source, TimeRange,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::Engine;
@@ -181,7 +183,7 @@ fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
         .collect();
     let mut batch = Batch::default();
     assert_eq!(from.export(Shard(0), Lane::Summaries.rows(), &ids, 1 << 20, &mut batch).unwrap(), None);
-    assert_eq!(to.append_repaired(&Arc::new(batch), 0).unwrap().rejected, []);
+    assert_eq!(to.append(&Arc::new(batch), AppendOptions::repaired(0)).unwrap().rejected, []);
     assert_eq!(summarized(&to, NOW), sampled(&from));
     assert_eq!(
         to.digest(Shard(0), Lane::Summaries.rows()).unwrap(),

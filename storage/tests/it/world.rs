@@ -136,7 +136,7 @@ impl Rows {
     }
 
     pub fn append(&self, engine: &Engine) -> Appended {
-        engine.append(&Arc::new(self.0.clone()), None).unwrap()
+        engine.append(&Arc::new(self.0.clone()), Default::default()).unwrap()
     }
 }
 

@@ -111,7 +111,7 @@ impl Store {
                 }
             }
             now.store(START + (day + 1) * DAY_MS, Relaxed);
-            assert!(engine.append(&Arc::new(batch), None).unwrap().rejected.is_empty());
+            assert!(engine.append(&Arc::new(batch), Default::default()).unwrap().rejected.is_empty());
             engine.commit().unwrap();
             engine.flush_all().unwrap();
             engine.compact(&mut || true).unwrap();

@@ -5,9 +5,9 @@ use super::node::{Host, Process};
 use super::values::{Values, rows};
 use model::value::Value;
 use model::{
-    Appended, Batch, Damage, Deletion, Digest, Error, Exemplar, Forgotten, LabelQuery, Labels, Limited,
-    Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard,
-    ShardSet, Sink, Source, TimeRange,
+    AppendOptions, Appended, Batch, Damage, Deletion, Digest, Error, Exemplar, Forgotten, LabelQuery, Labels,
+    Limited, Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet,
+    Shard, ShardSet, Sink, Source, TimeRange,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -290,13 +290,13 @@ impl Sink for Ghosted {
     fn key(&self) -> SeriesKey {
         self.engine.key()
     }
-    fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        let appended = self.engine.append(batch, only).inspect_err(|error| self.note_refusal(error))?;
-        self.watch(batch, only, &appended);
+    fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
+        let appended = self.engine.append(batch, options).inspect_err(|error| self.note_refusal(error))?;
+        self.watch(batch, options.only, &appended);
         Ok(appended)
     }
-    fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
-        self.engine.describe(metadata)
+    fn describe(&self, metadata: &[Metadata], is_admitted: bool) -> Result<(), Error> {
+        self.engine.describe(metadata, is_admitted)
     }
     fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         self.engine.append_exemplars(exemplars)
@@ -327,35 +327,6 @@ impl Source for Ghosted {
 impl Replica for Ghosted {
     fn shards(&self) -> u32 {
         self.engine.shards()
-    }
-    fn append_replicated(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: i64,
-    ) -> Result<Appended, Error> {
-        let appended = self
-            .engine
-            .append_replicated(batch, only, deleted)
-            .inspect_err(|error| self.note_refusal(error))?;
-        self.watch(batch, only, &appended);
-        Ok(appended)
-    }
-    fn append_continued(
-        &self,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-        deleted: Option<i64>,
-    ) -> Result<Appended, Error> {
-        let appended = self.engine.append_continued(batch, only, deleted)?;
-        self.watch(batch, only, &appended);
-        Ok(appended)
-    }
-    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
-        let appended =
-            self.engine.append_repaired(batch, deleted).inspect_err(|error| self.note_refusal(error))?;
-        self.watch(batch, None, &appended);
-        Ok(appended)
     }
     fn deleted(&self) -> i64 {
         self.engine.deleted()

@@ -145,7 +145,7 @@ impl World {
                 self.processes().filter(|(_, one)| view.held_by(one.id()).contains(id.shard(view.shards())))
             {
                 // A replica whose disk is full gets them from repair.
-                let _ = process.replica().map(|engine| engine.append(&batch, None));
+                let _ = process.replica().map(|engine| engine.append(&batch, Default::default()));
             }
         }
     }

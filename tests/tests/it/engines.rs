@@ -62,7 +62,7 @@ pub fn write_series(engine: &Engine, count: u64, windows: std::ops::Range<i64>, 
             histograms_len: 0,
         });
     }
-    assert!(engine.append(&Arc::new(batch), None).unwrap().rejected.is_empty());
+    assert!(engine.append(&Arc::new(batch), Default::default()).unwrap().rejected.is_empty());
     engine.commit().unwrap();
 }
 

@@ -59,5 +59,5 @@ pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};
 pub use set::Set;
 pub use source::{Asker, ClusterSource, OWN_FAILURES_MAX};
-pub use summary::{Piece, Summaries};
+pub use summary::{Summaries, SummaryRange};
 pub use wire::{Body, FragmentRequest, Group, LookupKind, Question};

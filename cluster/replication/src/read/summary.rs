@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// The digest of all of a shard's data in one time range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct SummaryRange {
     /// The full range that the digest covers, which may extend beyond the range being read.
     pub range: TimeRange,
     /// The lower 64 bits of the digest.
@@ -27,7 +27,7 @@ pub struct Piece {
 }
 
 /// The digests of each shard's time ranges, in time order. Time that no range covers has no known digest.
-pub type Summaries = BTreeMap<Shard, Vec<Piece>>;
+pub type Summaries = BTreeMap<Shard, Vec<SummaryRange>>;
 
 /// Returns the summaries of the local copies of `shards`.
 pub(super) fn summaries(
@@ -41,7 +41,11 @@ pub(super) fn summaries(
         let arrivals = if with_arrivals { replica.arrivals(shard) } else { Vec::new() };
         let pieces = pieces.map(|(range, digest)| {
             let arrivals = arrivals.iter().filter(|arrival| range.contains(arrival.minute));
-            Piece { range, digest: half(digest), arrivals: arrivals.map(|arrival| arrival.digest).collect() }
+            SummaryRange {
+                range,
+                digest: half(digest),
+                arrivals: arrivals.map(|arrival| arrival.digest).collect(),
+            }
         });
         (shard, pieces.collect::<Vec<_>>())
     };
@@ -72,7 +76,7 @@ impl Compared {
         let mut ahead = BTreeMap::new();
         for (&shard, pieces) in summaries.iter().filter(|(shard, _)| shards.contains(**shard)) {
             let ranges: Vec<TimeRange> = pieces.iter().map(|piece| piece.range).collect();
-            let explain = |(Piece { range, digest, arrivals }, known): (&Piece, Option<_>)| {
+            let explain = |(SummaryRange { range, digest, arrivals }, known): (&SummaryRange, Option<_>)| {
                 plant!(TrustSummaries, return Some((*range, Vec::new())));
                 if known.map(half) == Some(*digest) {
                     return Some((*range, Vec::new()));

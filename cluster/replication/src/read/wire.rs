@@ -7,7 +7,7 @@
 
 use super::coordinator::{FailureReason, Mode};
 use super::range_digests::{decode_ranges, decode_settings, encode_ranges, encode_settings};
-use super::summary::{Compared, Piece, Summaries};
+use super::summary::{Compared, Summaries, SummaryRange};
 use cluster_core::quorum::Consistency;
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::fragment::Fragment;
@@ -545,16 +545,16 @@ fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
 }
 
 /// Decodes a shard's digests by time range. The ranges must be in order and must not overlap.
-fn summary(r: &mut Reader<'_>, with_arrivals: bool) -> Result<(Shard, Vec<Piece>), Malformed> {
+fn summary(r: &mut Reader<'_>, with_arrivals: bool) -> Result<(Shard, Vec<SummaryRange>), Malformed> {
     let shard = r.shard()?;
     let pieces = r.list(|r| {
-        Ok(Piece {
+        Ok(SummaryRange {
             range: range(r)?,
             digest: r.u64()?,
             arrivals: if with_arrivals { r.list(Reader::u64)? } else { Vec::new() },
         })
     })?;
-    let follows = |a: &Piece, b: &Piece| a.range.max < b.range.min;
+    let follows = |a: &SummaryRange, b: &SummaryRange| a.range.max < b.range.min;
     if !pieces.is_sorted_by(follows)
         || pieces
             .iter()

@@ -23,7 +23,7 @@
 //! Invariants:
 //!
 //! * Rows are accepted only if they were requested, only under an id that this node computed from their labels, and
-//!   only through [`model::Replica::append_repaired`]. Repairing twice, late or from a stale peer is harmless.
+//!   only as [`model::AppendOrigin::Repair`]. Repairing twice, late or from a stale peer is harmless.
 //! * The samples of a window are scanned a fixed number of times, however many pages its series fill.
 //! * Rows that already exist locally are not written again, either to the log or to the head.
 //! * A window is not pulled from the same peer again while the peer's digest is unchanged. A peer that lacks local rows

@@ -6,8 +6,8 @@ use super::message::{EXPORT_BYTES_MAX, EXPORT_SERIES_MAX};
 use crate::rows::{self, Decoder, Limits, NoNumbers};
 use cluster_core::wire::Malformed;
 use model::{
-    Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard, Share,
-    TimeRange, merge,
+    AppendOptions, Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId,
+    Shard, Share, TimeRange, merge,
 };
 use planted::plant;
 use std::sync::Arc;
@@ -286,7 +286,7 @@ fn is_inside(samples: &Samples, range: TimeRange) -> bool {
 
 /// Appends a batch and blocks until it is durable.
 fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error> {
-    let mut appended = replica.append_repaired(&Arc::new(batch), deleted)?;
+    let mut appended = replica.append(&Arc::new(batch), AppendOptions::repaired(deleted))?;
     if let Some(rejection) = appended.rejected.first() {
         return Err(Error::Busy(Busy::RepairRejected(rejection.reason)));
     }

@@ -16,7 +16,7 @@ use super::request::{Conditions, Decision, PieceWrite};
 use super::{AppendSummary, AttemptId, Effect, Event, WriteOptions, pieces};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
-use model::{Appended, Batch, Busy, Error, Replica, SeriesId, Written, combine_durable};
+use model::{Appended, Batch, Busy, Error, Replica, SeriesId, combine_durable};
 use planted::plant;
 use std::sync::Arc;
 
@@ -34,8 +34,8 @@ pub struct ClientWrite {
     /// The worst result of any piece of the batch so far.
     outcome: Result<(), Error>,
     gate: Gate,
-    /// Whether the local replica has taken rows of this write.
-    has_begun: bool,
+    /// See [`Appended::is_admitted`].
+    is_admitted: bool,
 }
 
 /// Whether frames may be sent.
@@ -114,6 +114,7 @@ impl ClientWrite {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> ClientWrite {
+        let is_admitted = options.is_admitted;
         let split = pieces(batch, only, &options.frame_limits);
         let conditions =
             Conditions { options, view, now_ms: now.ms, is_late: false, is_short_of_memory: false };
@@ -126,16 +127,16 @@ impl ClientWrite {
                 .map(|(at, piece)| (begin(at, piece.batch, None), piece.series))
                 .unzip(),
         };
-        let (summary, gate) = (AppendSummary::default(), Gate::Appending);
+
         ClientWrite {
             conditions,
             pieces,
             origins,
-            summary,
+            summary: AppendSummary::default(),
             decided: 0,
             outcome: Ok(()),
-            gate,
-            has_begun: false,
+            gate: Gate::Appending,
+            is_admitted,
         }
     }
 
@@ -144,10 +145,16 @@ impl ClientWrite {
     /// # Errors
     /// Fails like [`model::Sink::append`].
     pub fn append(&mut self, of: AttemptId, replica: &dyn Replica) -> Result<Appended, Error> {
-        let continues = self.has_begun && self.gate == Gate::Appending;
-        let appended = self.pieces[of.piece].append(replica, continues)?;
-        self.has_begun |= appended.written != Written::default();
+        // An attempt under a newer placement logs its rows again, so the limit of the log's buffer applies to it.
+        let is_admitted = self.is_admitted && self.gate == Gate::Appending;
+        let appended = self.pieces[of.piece].append(replica, is_admitted)?;
+        self.is_admitted |= appended.is_admitted;
         Ok(appended)
+    }
+
+    /// Returns whether the local log has taken rows of this write. See [`Appended::is_admitted`].
+    pub fn is_admitted(&self) -> bool {
+        self.is_admitted
     }
 
     /// Records the local append of one piece of the batch, and starts replication once all pieces are appended.

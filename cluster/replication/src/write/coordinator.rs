@@ -198,7 +198,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns the arguments for the local [`model::Replica::append_replicated`] call: the batch without out-of-bounds
+    /// Returns the arguments for the local [`model::Sink::append`] call: the batch without out-of-bounds
     /// rows, and the indices of the series that this node holds.
     pub fn local(&self) -> (&Arc<Batch>, &[u32]) {
         (&self.batch, &self.local)

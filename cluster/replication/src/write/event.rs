@@ -14,6 +14,8 @@ pub struct WriteOptions {
     /// Whether the write leaves a cluster without data in that state, in which a joining node gets its shards without
     /// their rows.
     pub is_provisional: bool,
+    /// See [`model::AppendOptions::is_admitted`]. It applies to the local replica.
+    pub is_admitted: bool,
     /// How many replicas must acknowledge the rows. `None` uses the namespace's setting.
     pub consistency: Option<Consistency>,
     /// The range of accepted timestamps.
@@ -49,7 +51,7 @@ pub struct AppendSummary {
 }
 
 impl AppendSummary {
-    pub fn split(Appended { durable, written, unknown, rejected }: Appended) -> (AppendSummary, Durable) {
+    pub fn split(Appended { durable, written, unknown, rejected, .. }: Appended) -> (AppendSummary, Durable) {
         (AppendSummary { written, unknown, rejected }, durable)
     }
 }

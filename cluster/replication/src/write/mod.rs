@@ -44,5 +44,5 @@ pub use dictionary::{Dictionary, Mirror, Session};
 pub use event::{AppendSummary, AttemptId, Effect, Event, WriteOptions};
 pub use exemplars::{by_node, encode_exemplars};
 pub use frame::{Header, Refused, Reply};
-pub use pieces::{FrameLimits, Piece, encode_sections, pieces};
+pub use pieces::{BatchPiece, FrameLimits, encode_sections, pieces};
 pub use receiver::{Received, Receiver};

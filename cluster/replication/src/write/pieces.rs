@@ -30,7 +30,7 @@ impl FrameLimits {
 
 /// A part of a batch that fits into one frame.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct BatchPiece {
     pub batch: Arc<Batch>,
     /// For each series, its index in the original batch. An oversized series is spread over several pieces.
     pub series: Vec<u32>,
@@ -119,7 +119,7 @@ impl Size {
 
 /// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `frame_limits`.
 /// Returns `None` if they fit without splitting. A piece exceeds the limits only if a single histogram does.
-pub fn pieces(batch: &Batch, only: Option<&[u32]>, frame_limits: &FrameLimits) -> Option<Vec<Piece>> {
+pub fn pieces(batch: &Batch, only: Option<&[u32]>, frame_limits: &FrameLimits) -> Option<Vec<BatchPiece>> {
     if batch.histograms.is_empty() && Size::bound(batch).fits(frame_limits) {
         return None;
     }
@@ -148,7 +148,7 @@ struct Cutter<'a> {
     piece: Batch,
     series: Vec<u32>,
     size: Size,
-    pieces: Vec<Piece>,
+    pieces: Vec<BatchPiece>,
 }
 
 impl Cutter<'_> {
@@ -214,7 +214,7 @@ impl Cutter<'_> {
     fn end(&mut self) {
         if !self.series.is_empty() {
             let batch = Arc::new(std::mem::take(&mut self.piece));
-            self.pieces.push(Piece { batch, series: std::mem::take(&mut self.series) });
+            self.pieces.push(BatchPiece { batch, series: std::mem::take(&mut self.series) });
         }
         self.size = Size::default();
     }
@@ -352,7 +352,7 @@ mod tests {
             };
             let all = content(pieces.iter().map(|piece| (&*piece.batch, None)));
             prop_assert_eq!(all, content([(&batch, Some(&only[..]))].into_iter()));
-            for Piece { batch: part, series } in &pieces {
+            for BatchPiece { batch: part, series } in &pieces {
                 prop_assert_eq!(part.series.len(), series.len());
                 prop_assert!(series.len() <= series_max as usize && part.timestamps.len() <= rows_max as usize);
                 prop_assert!(longest(part) <= bytes, "{} of {bytes}", longest(part));

@@ -1,6 +1,6 @@
 //! The replica side of a write. One receiver serves all senders and is shared between threads.
 //!
-//! Lock order: `mirrors`, then a shard of a mirror. No lock is held while the replica appends.
+//! Lock order: `mirrors`, then `admitted` or a shard of a mirror. No lock is held while the replica appends.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -8,11 +8,11 @@ use super::{Header, Mirror, Refused, Reply, Session};
 use crate::rows::{self, Decoder, Limits};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use model::{Batch, Durable, Error, Ledger, Replica};
+use model::{AppendOptions, Appended, Batch, Busy, Durable, Error, Ledger, Replica, Written};
 use parking_lot::Mutex;
 use planted::plant;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Appends the rows that other nodes send to the local replica.
@@ -20,6 +20,8 @@ use std::sync::Arc;
 pub struct Receiver {
     /// The series numbers of each sender. There is at most one mirror per cluster node, and each is bounded in size.
     mirrors: Mutex<BTreeMap<NodeId, Arc<Mirror>>>,
+    /// The senders whose latest rows found room in the log's buffer. See [`Receiver::admit`].
+    admitted: Mutex<BTreeSet<NodeId>>,
     limits: Limits,
     ledger: Ledger,
 }
@@ -113,7 +115,7 @@ impl Receiver {
         let mut batch = BATCH.take();
         let received = match fresh(&mut batch) {
             Some(into) => match self.decode(view, from, &header, sections, into) {
-                Ok(missing) => append(header.round, replica, &batch, missing, view),
+                Ok(missing) => self.append(view, replica, from, header.round, &batch, missing),
                 Err(error) => reply(Reply::Never { why: error.to_string() }),
             },
             None => reply(Reply::Failed { why: "BUG: a batch is in use".to_owned() }),
@@ -144,6 +146,77 @@ impl Receiver {
         Ok(missing)
     }
 
+    fn append(
+        &self,
+        view: &View,
+        replica: &dyn Replica,
+        from: NodeId,
+        round: u8,
+        batch: &Arc<Batch>,
+        missing: Vec<u32>,
+    ) -> Received {
+        let only = known(batch.series.len() as u32, &missing);
+        if only.as_ref().is_some_and(Vec::is_empty) || batch.series.is_empty() {
+            let reply = Reply::Appended { missing, unknown: Vec::new(), refused: Vec::new() };
+            return Received::now(round, reply);
+        }
+
+        let options = AppendOptions { only: only.as_deref(), ..AppendOptions::replicated(view.deleted) };
+        match self.admit(replica, from, batch, options) {
+            // Storage applies a deletion before the node publishes the epoch that it begins.
+            Err(Error::Busy(Busy::ConcurrentDeletion)) => {
+                Received::now(round, Reply::StaleEpoch { epoch: view.epoch() + 1 })
+            }
+            Err(error) => Received::now(round, Received::failed(&error)),
+            Ok(appended) => {
+                let mut unknown = appended.unknown;
+                unknown.sort_unstable();
+                plant!(SkipLabelRequest, unknown.clear());
+                let refused = appended.rejected.iter().map(|one| Refused {
+                    position: one.series,
+                    reason: one.reason,
+                    timestamp: one.timestamp,
+                    rows: one.rows,
+                });
+                let reply = Reply::Appended { missing, unknown, refused: refused.collect() };
+                plant!(AcknowledgeBeforeSync, return Received::now(round, reply));
+                Received { round, reply, durable: Some(appended.durable) }
+            }
+        }
+    }
+
+    /// Appends `batch`, even to a full log buffer if the sender's previous rows found room in it.
+    ///
+    /// A write sends its known series and its new series in two frames, and the first must not keep out the second in
+    /// every retry. Frames do not name their write, so any frame of the sender may follow, but only one: a stalled log
+    /// exceeds its limit by at most one frame per sender. A resend with labels follows the reply, which waits for
+    /// the fsync of any rows that were stored.
+    fn admit(
+        &self,
+        replica: &dyn Replica,
+        from: NodeId,
+        batch: &Arc<Batch>,
+        options: AppendOptions<'_>,
+    ) -> Result<Appended, Error> {
+        match replica.append(batch, options) {
+            Ok(appended) => {
+                if appended.is_admitted {
+                    self.admitted.lock().insert(from);
+                }
+                return Ok(appended);
+            }
+            Err(Error::Busy(Busy::LogBacklog)) if self.admitted.lock().remove(&from) => {}
+            Err(error) => return Err(error),
+        }
+
+        let appended = replica.append(batch, AppendOptions { is_admitted: true, ..options })?;
+        if appended.written == Written::default() {
+            // The reply to a frame of only unknown series may not wait for an fsync, so the resend needs the exception.
+            self.admitted.lock().insert(from);
+        }
+        Ok(appended)
+    }
+
     /// Returns a sender's mirror. A newer session replaces the mirror; an older session leaves it unchanged.
     fn mirror(&self, view: &View, from: NodeId, session: Session) -> Arc<Mirror> {
         let mut mirrors = self.mirrors.lock();
@@ -152,6 +225,7 @@ impl Receiver {
             Some(mirror) if mirror.session() >= session => mirror.clone(),
             _ => {
                 mirrors.retain(|node, _| view.nodes.contains_key(node));
+                self.admitted.lock().retain(|node| view.nodes.contains_key(node));
                 let mirror = Arc::new(Mirror::new(session, view.shards(), &self.ledger));
                 mirrors.insert(from, mirror.clone());
                 mirror
@@ -172,35 +246,6 @@ fn fresh(batch: &mut Arc<Batch>) -> Option<&mut Batch> {
     let batch = Arc::get_mut(batch)?;
     batch.clear();
     Some(batch)
-}
-
-fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32>, view: &View) -> Received {
-    let only = known(batch.series.len() as u32, &missing);
-    if only.as_ref().is_some_and(Vec::is_empty) || batch.series.is_empty() {
-        let reply = Reply::Appended { missing, unknown: Vec::new(), refused: Vec::new() };
-        return Received::now(round, reply);
-    }
-    match replica.append_replicated(batch, only.as_deref(), view.deleted) {
-        // Storage applies a deletion before the node publishes the epoch that it begins.
-        Err(Error::Busy(model::Busy::ConcurrentDeletion)) => {
-            Received::now(round, Reply::StaleEpoch { epoch: view.epoch() + 1 })
-        }
-        Err(error) => Received::now(round, Received::failed(&error)),
-        Ok(appended) => {
-            let mut unknown = appended.unknown;
-            unknown.sort_unstable();
-            plant!(SkipLabelRequest, unknown.clear());
-            let refused = appended.rejected.iter().map(|one| Refused {
-                position: one.series,
-                reason: one.reason,
-                timestamp: one.timestamp,
-                rows: one.rows,
-            });
-            let reply = Reply::Appended { missing, unknown, refused: refused.collect() };
-            plant!(AcknowledgeBeforeSync, return Received::now(round, reply));
-            Received { round, reply, durable: Some(appended.durable) }
-        }
-    }
 }
 
 /// Returns the indices below `count` that are not in the sorted list `missing`, or `None` if that list is empty.

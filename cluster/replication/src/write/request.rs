@@ -15,7 +15,7 @@ use super::{AppendSummary, AttemptId, Coordinator, Effect, Outgoing, WriteOption
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use model::{Appended, Batch, BatchSeries, Busy, Error, Replica, Written};
+use model::{AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Error, Replica, Written};
 use planted::plant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,14 +47,14 @@ pub(super) struct PieceWrite {
     stores_rows: bool,
     /// Frames for the peers, held back until [`PieceWrite::release`] is called.
     held: Vec<Outgoing>,
-    stage: Stage,
+    stage: PieceStage,
 
     /// Whether a frame failed because of overload.
     is_busy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum PieceStage {
     Appending,
     Held,
     Sent,
@@ -109,7 +109,7 @@ impl PieceWrite {
             rejections: Vec::new(),
             stores_rows: false,
             held: Vec::new(),
-            stage: Stage::Appending,
+            stage: PieceStage::Appending,
 
             is_busy: false,
         }
@@ -119,30 +119,31 @@ impl PieceWrite {
     fn restart(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
         self.destination = Destination::new(conditions, &self.batch, self.only.as_deref());
         self.attempt.number += 1;
-        self.stage = Stage::Appending;
+        self.stage = PieceStage::Appending;
         effects.push(Effect::Append(self.attempt));
     }
 
-    /// Appends the local rows. `continues` tells whether `replica` has just taken an earlier piece of the write.
-    pub fn append(&self, replica: &dyn Replica, continues: bool) -> Result<Appended, Error> {
-        match &self.destination {
-            Destination::Local { .. } if continues => {
-                replica.append_continued(&self.batch, self.only.as_deref(), None)
-            }
-            Destination::Local { .. } => replica.append(&self.batch, self.only.as_deref()),
-            Destination::Replicas(coordinator) => match coordinator.local() {
-                (_, []) => Ok(Appended {
-                    durable: Box::pin(std::future::ready(Ok(()))),
-                    written: Written::default(),
-                    unknown: Vec::new(),
-                    rejected: Vec::new(),
-                }),
-                (batch, series) if continues => {
-                    replica.append_continued(batch, Some(series), Some(coordinator.view().deleted))
-                }
-                (batch, series) => replica.append_replicated(batch, Some(series), coordinator.view().deleted),
-            },
+    /// Appends the local rows. See [`AppendOptions::is_admitted`].
+    pub fn append(&self, replica: &dyn Replica, is_admitted: bool) -> Result<Appended, Error> {
+        let Destination::Replicas(coordinator) = &self.destination else {
+            let only = self.only.as_deref();
+            return replica
+                .append(&self.batch, AppendOptions { only, origin: AppendOrigin::Client, is_admitted });
+        };
+
+        let (batch, series) = coordinator.local();
+        if series.is_empty() {
+            return Ok(Appended {
+                durable: Box::pin(std::future::ready(Ok(()))),
+                written: Written::default(),
+                unknown: Vec::new(),
+                rejected: Vec::new(),
+                is_admitted,
+            });
         }
+
+        let origin = AppendOrigin::Replica { deleted: coordinator.view().deleted };
+        replica.append(batch, AppendOptions { only: Some(series), origin, is_admitted })
     }
 
     /// Prepares the frames after the local append, and returns that append's result extended to all shards.
@@ -155,7 +156,7 @@ impl PieceWrite {
             Destination::Local { .. } => (result?, Vec::new()),
             Destination::Replicas(coordinator) => coordinator.on_local(result),
         };
-        self.stage = Stage::Held;
+        self.stage = PieceStage::Held;
         if self.attempt.number == 1 {
             self.stores_rows = summary.written != Written::default() || !self.held.is_empty();
             self.rejections = summary.rejected.iter().map(|rejection| rejection.series).collect();
@@ -223,7 +224,7 @@ impl PieceWrite {
             self.restart(conditions, effects);
             return None;
         }
-        self.stage = Stage::Sent;
+        self.stage = PieceStage::Sent;
         let held = self.held.drain(..).filter(|_| !conditions.is_late);
         effects.extend(held.map(|frame| Effect::Send(self.attempt, frame)));
         self.advance(conditions, effects)
@@ -254,10 +255,10 @@ impl PieceWrite {
     pub fn on_view(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
         let view = &conditions.view;
         let is_hopeless = match (self.stage, &self.destination) {
-            (Stage::Sent, Destination::Replicas(coordinator)) if self.awaits_view() => {
+            (PieceStage::Sent, Destination::Replicas(coordinator)) if self.awaits_view() => {
                 coordinator.depends_on(|node| !view.is_prompt(node))
             }
-            (stage, _) => stage == Stage::Awaiting,
+            (stage, _) => stage == PieceStage::Awaiting,
         };
         if self.newer_epoch().is_some_and(|epoch| epoch <= view.epoch()) && is_hopeless {
             self.restart(conditions, effects);
@@ -272,9 +273,9 @@ impl PieceWrite {
     /// Moves to the next stage if the quorum status or the deadline allows.
     pub fn advance(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
         let outcome = match (self.stage, &mut self.destination) {
-            (Stage::Awaiting, _) if conditions.is_late => Err(moved()),
-            (Stage::Sent, Destination::Local { durable, .. }) => durable.take()?,
-            (Stage::Sent, Destination::Replicas(coordinator)) => {
+            (PieceStage::Awaiting, _) if conditions.is_late => Err(moved()),
+            (PieceStage::Sent, Destination::Local { durable, .. }) => durable.take()?,
+            (PieceStage::Sent, Destination::Replicas(coordinator)) => {
                 if conditions.is_late {
                     coordinator.on_deadline();
                 }
@@ -285,7 +286,7 @@ impl PieceWrite {
                 match (outcome, coordinator.newer_epoch()) {
                     // The same rows may be accepted under the newer placement.
                     (Err(_), Some(_)) if !conditions.is_late => {
-                        self.stage = Stage::Awaiting;
+                        self.stage = PieceStage::Awaiting;
                         self.on_view(conditions, effects);
                         return None;
                     }
@@ -300,13 +301,13 @@ impl PieceWrite {
                 return None;
             }
         };
-        self.stage = Stage::Decided;
+        self.stage = PieceStage::Decided;
         Some(outcome)
     }
 
     /// Ends the write once it has a result and no replica is pending, and stores missed rows as hints.
     pub fn finish(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
-        if self.stage != Stage::Decided {
+        if self.stage != PieceStage::Decided {
             return;
         }
         if let Destination::Replicas(coordinator) = &mut self.destination {
@@ -327,11 +328,11 @@ impl PieceWrite {
                 effects.push(Effect::StoreHints(missed));
             }
         }
-        self.stage = Stage::Over;
+        self.stage = PieceStage::Over;
     }
 
     pub fn abandon(&mut self) {
-        self.stage = Stage::Over;
+        self.stage = PieceStage::Over;
     }
 
     pub fn attempt(&self) -> AttemptId {
@@ -356,15 +357,15 @@ impl PieceWrite {
     }
 
     pub fn is_held(&self) -> bool {
-        self.stage == Stage::Held
+        self.stage == PieceStage::Held
     }
 
     pub fn awaits_view(&self) -> bool {
-        matches!(self.stage, Stage::Sent | Stage::Awaiting) && self.newer_epoch().is_some()
+        matches!(self.stage, PieceStage::Sent | PieceStage::Awaiting) && self.newer_epoch().is_some()
     }
 
     pub fn is_over(&self) -> bool {
-        self.stage == Stage::Over
+        self.stage == PieceStage::Over
     }
 
     pub fn is_local(&self) -> bool {

@@ -7,7 +7,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::quorum::{Consistency, WriteQuorum};
 use cluster_core::view::{Departed, View};
 use cluster_testing::{KEY, Memory, batch, labels, view};
-use model::{Batch, Durable, Error, Labels, RejectReason, Replica};
+use model::{AppendOptions, Batch, Durable, Error, Labels, RejectReason, Replica, Sink};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +64,7 @@ impl Cluster {
     fn options(&self, consistency: Consistency) -> WriteOptions {
         WriteOptions {
             is_provisional: false,
+            is_admitted: false,
             consistency: Some(consistency),
             bounds: Bounds::ALL,
             dictionary: self.dictionary.clone(),
@@ -81,7 +82,7 @@ impl Cluster {
             (batch, indices) => {
                 match self.nodes[&ME]
                     .replica
-                    .append_replicated(batch, Some(indices), 0)
+                    .append(batch, AppendOptions { only: Some(indices), ..AppendOptions::replicated(0) })
                     .map(AppendSummary::split)
                 {
                     Ok((summary, durable)) => (Ok(summary), Some(durable)),
@@ -348,6 +349,58 @@ fn what_is_out_of_bounds_reaches_nobody() {
         let content = cluster.replica(node).content();
         assert_eq!(content.iter().map(|(_, t, _)| *t).collect::<Vec<_>>(), [50], "node {node}");
     }
+}
+
+/// Begins both appends of a write of known and new series, before any frame is delivered.
+fn begin_mixed_write(cluster: &mut Cluster) -> [Request; 2] {
+    let all = series(2, 0);
+    cluster.write(&unchecked(&all[..1], 1), Consistency::All);
+    (2..=3).for_each(|node| cluster.replica(node).shrink_log());
+
+    let first = cluster.begin(cluster.options(Consistency::All), &unchecked(&all, 2), None);
+    assert_eq!(first.summary.unknown, [1]);
+    let new = batch(&[(all[1].clone(), vec![(2, 1.0)])]);
+    [first, cluster.begin(cluster.options(Consistency::All), &new, None)]
+}
+
+/// Delivers the frame of `request` for node 2, and returns the reply without waiting for a commit.
+fn deliver_to_peer(cluster: &mut Cluster, request: &Request) -> Reply {
+    let (to, frame) = request.frames.iter().find(|(to, _)| *to == NodeId(2)).expect("a frame");
+    cluster.deliver(*to, frame);
+    cluster.nodes[to].replies.last().expect("a reply").1.clone()
+}
+
+#[test]
+fn full_log_buffer_of_a_peer_takes_the_second_frame_of_a_write_and_no_more() {
+    let mut cluster = Cluster::new(3, 3);
+    let [known, new] = begin_mixed_write(&mut cluster);
+    let stored = Reply::Appended { missing: vec![], unknown: vec![], refused: vec![] };
+
+    assert_eq!(deliver_to_peer(&mut cluster, &known), stored);
+    assert_eq!(deliver_to_peer(&mut cluster, &new), stored);
+
+    let refused = Received::failed(&Error::Busy(model::Busy::LogBacklog));
+    assert_eq!(deliver_to_peer(&mut cluster, &known), refused);
+    assert_eq!(deliver_to_peer(&mut cluster, &new), refused);
+}
+
+#[test]
+fn full_log_buffer_of_a_peer_takes_the_labels_that_it_asked_for() {
+    let mut cluster = Cluster::new(3, 3);
+    let [known, _] = begin_mixed_write(&mut cluster);
+    // Node 1 already has this series, so it sends only the id.
+    let other = series(1, 2);
+    cluster.replica(1).put(&other[0], &[(1, 1.0)]);
+    let mut new = cluster.begin(cluster.options(Consistency::All), &unchecked(&other, 2), None);
+
+    deliver_to_peer(&mut cluster, &known);
+    let asked = deliver_to_peer(&mut cluster, &new);
+    assert_eq!(asked, Reply::Appended { missing: vec![], unknown: vec![0], refused: vec![] });
+
+    let resend = new.coordinator.on_reply(NodeId(2), &asked.encode(1)).expect("a resend");
+    new.frames = vec![(resend.to, resend.body)];
+    let stored = Reply::Appended { missing: vec![], unknown: vec![], refused: vec![] };
+    assert_eq!(deliver_to_peer(&mut cluster, &new), stored);
 }
 
 #[test]

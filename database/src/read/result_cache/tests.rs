@@ -9,7 +9,8 @@ use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
 use disk::{CrashVfs, Rng};
 use model::histogram::{Counts, Span};
 use model::{
-    Account, Batch, Deletion, Histogram, HistogramRow, Matcher, Replica, SeriesKey, Source, Timestamp, value,
+    Account, AppendOptions, Batch, Deletion, Histogram, HistogramRow, Matcher, Replica, SeriesKey, Sink,
+    Source, Timestamp, value,
 };
 use std::any::Any;
 use std::hash::{BuildHasher, RandomState};
@@ -149,7 +150,9 @@ impl World {
         let replicas = view.placement.replicas(batch.series[0].id.shard(SHARDS));
         for node in replicas.iter().map(|replica| replica.node.0 as usize - 1) {
             if Some(node) != missed_by {
-                drop(self.nodes.engines[node].append_replicated(&batch, None, self.deleted).unwrap());
+                drop(
+                    self.nodes.engines[node].append(&batch, AppendOptions::replicated(self.deleted)).unwrap(),
+                );
             }
         }
     }
@@ -384,7 +387,7 @@ fn the_cache_obeys_the_read_consistency() {
         let labels = cluster_testing::labels("g", &[("node", &node.to_string())]);
         let rows = [(labels, vec![(world.now() - age, 1.0)])];
         let batch = cluster_testing::batch_with_key(SeriesKey::of_cluster(CLUSTER), &rows);
-        drop(world.nodes.engines[node].append_replicated(&batch, None, 0).unwrap());
+        drop(world.nodes.engines[node].append(&batch, AppendOptions::replicated(0)).unwrap());
         world.check("g", 8, 5 * MINUTE);
     }
 }

@@ -154,7 +154,7 @@ fn writes_continue_while_a_deletion_searches_the_blocks() {
     let disk = prepare();
     let vfs = FaultVfs::new(disk.clone());
     let engine = world(&vfs).open();
-    engine.describe(&[Metadata { family: "doomed".into(), ..Metadata::default() }]).unwrap();
+    engine.describe(&[Metadata { family: "doomed".into(), ..Metadata::default() }], false).unwrap();
     let writes = Arc::new(Mutex::new(Vec::new()));
     let observer = {
         let engine = engine.clone();

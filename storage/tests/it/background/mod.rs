@@ -34,7 +34,7 @@ impl Task {
         match self {
             Task::Write => {
                 let rows = Rows::default().floats(engine, &labels("written", 0), &[(NOW, 1.0)]);
-                engine.append(&Arc::new(rows.0), None)?;
+                engine.append(&Arc::new(rows.0), Default::default())?;
                 engine.commit()?;
             }
             Task::Flush => assert!(engine.flush_all()?.segments_removed > 0),

@@ -72,7 +72,7 @@ fn append(engine: &Engine, labels: &str, samples: &Samples) {
         histograms: samples.histograms.iter().map(row).collect(),
         ..Batch::default()
     };
-    assert_eq!(engine.append(&Arc::new(batch), None).unwrap().rejected, []);
+    assert_eq!(engine.append(&Arc::new(batch), Default::default()).unwrap().rejected, []);
     Engine::commit(engine).unwrap();
 }
 

@@ -15,7 +15,9 @@ use cluster_core::state::Command;
 use cluster_node::performer::Performer;
 use cluster_node::{Node, ReadOptions, Witness};
 use cluster_replication::read::LookupKind;
-use model::{Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange};
+use model::{
+    AppendOptions, Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange,
+};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -108,23 +110,30 @@ impl Api {
         consistency: Option<Consistency>,
         since_ms: u64,
     ) -> Result<Answer, Error> {
-        let (key, sent) = (self.replica.key(), rows.clone());
+        let key = self.replica.key();
+        let sent = rows.clone();
         let mut batch = Arc::new(self.host.with(move |_, out| out.env.values.batch(key, &sent, false)).await);
         self.clock.compare("default", &batch, None)?;
         let mut appends = Vec::new();
         let mut only: Vec<u32> = (0..batch.series.len() as u32).collect();
+        let mut is_admitted = false;
         while !only.is_empty() {
             assert!(appends.len() < 2, "a series with checked labels is unknown to the sink");
             let clock = self.clock.now().0;
-            let write = self.node.begin_write(consistency, &batch, (!appends.is_empty()).then_some(&only));
+            let selected = (!appends.is_empty()).then_some(&only[..]);
+            let options = AppendOptions { only: selected, is_admitted, ..AppendOptions::default() };
+            let write = self.node.begin_write(consistency, &batch, options);
             self.host.wake_at(self.host.with(|process, out| out.now_ms() + process.stall_ms()).await).await;
-            let ((show, views), shown) = (oneshot::channel(), batch.clone());
+            let (show, views) = oneshot::channel();
+            let shown = batch.clone();
             let witness: Witness = Box::new(move |request| {
                 let _ = show.send(
                     shown.series.iter().map(|series| request.view_of(series.id).cloned()).collect::<Vec<_>>(),
                 );
             });
-            let (epoch, appended) = (self.node.view().epoch(), write.append(Some(witness))?);
+            let epoch = self.node.view().epoch();
+            let appended = write.append(Some(witness))?;
+            is_admitted = appended.is_admitted;
             only.retain(|index| !appended.unknown.contains(index));
             appends.push((
                 std::mem::replace(&mut only, appended.unknown.clone()),
@@ -137,7 +146,6 @@ impl Api {
                 let mut checked = Batch::clone(&batch);
                 only.iter().for_each(|index| checked.series[*index as usize].checked = true);
                 batch = Arc::new(checked);
-                self.await_label_checks().await;
             }
         }
         let mut accepted = Vec::new();
@@ -150,20 +158,6 @@ impl Api {
             .host
             .with(move |_, out| writes::acknowledge(out, (&rows, &batch), &accepted, consistency, since_ms))
             .await)
-    }
-
-    /// Sometimes lets a sync pass, as a real commit thread takes the log's buffer while labels are checked.
-    ///
-    /// Otherwise the known series of a write would fill a small buffer in every retry, and keep its new series out.
-    async fn await_label_checks(&self) {
-        let until_ms = self.host.with(|process, out| {
-            let swarm = &out.env.swarm;
-            let is_slow = swarm.capacities.log_bytes.is_some() && process.rng.percent(50);
-            is_slow.then_some(out.now_ms() + swarm.disk.sync_most_ms + 1)
-        });
-        if let Some(until_ms) = until_ms.await {
-            self.host.wake_at(until_ms).await;
-        }
     }
 
     async fn read(&self, wanted: Wanted) -> Answer {

@@ -39,7 +39,9 @@ pub fn write(dir: &Path, shards: u32, series: u64, days: i64) -> u64 {
                 values,
                 ..Batch::default()
             };
-            assert!(engine.append(&Arc::new(batch), None).expect("an append").rejected.is_empty());
+            assert!(
+                engine.append(&Arc::new(batch), Default::default()).expect("an append").rejected.is_empty()
+            );
             if number % 50 == 0 {
                 engine.commit().expect("a commit");
             }

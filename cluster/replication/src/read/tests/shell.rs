@@ -183,11 +183,11 @@ fn metadata_comes_from_others_only_if_this_node_has_none() {
     let me = world.nodes[&ME].clone();
     for node in [2, 3] {
         let known = metadata(&format!("from {node}"));
-        model::Sink::describe(&world.nodes[&NodeId(node)], &[known]).unwrap();
+        model::Sink::describe(&world.nodes[&NodeId(node)], &[known], false).unwrap();
     }
     let (source, _) = source(world);
     assert_eq!(source.metadata(Some("up")).unwrap(), [metadata("from 3")]);
-    model::Sink::describe(&me, &[metadata("mine")]).unwrap();
+    model::Sink::describe(&me, &[metadata("mine")], false).unwrap();
     assert_eq!(source.metadata(None).unwrap(), [metadata("mine")]);
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the repair of local damage.
 
 use super::*;
+use model::{AppendOptions, Sink};
 
 fn damage(number: u64, i: u32, range: TimeRange) -> Damage {
     Damage { number, shard: id(i).shard(SHARDS), range, what: "a page fails its checksum".to_owned() }
@@ -168,7 +169,7 @@ fn rows_are_durable_before_their_damage_is_crossed_out() {
     let (replica, batch) =
         (Memory::new(SHARDS), testing::batch(&[(testing::labels("m", &[]), vec![(1, 1.0)])]));
     replica.damage_at(damage(5, 1, TimeRange::ALL));
-    replica.append_replicated(&batch, None, i64::MAX).unwrap();
+    replica.append(&batch, AppendOptions::replicated(i64::MAX)).unwrap();
     assert_eq!(
         perform(&replica, RepairWork::CloseDamage { number: 5 }),
         Done::DamageClosed { was_open: true }

@@ -4,6 +4,7 @@ use super::*;
 use crate::repair::message::PAGE_SERIES;
 use cluster_core::health::Verdict;
 use cluster_core::placement::Change;
+use model::{AppendOptions, Sink};
 
 fn rows_fetched(net: &Net, node: usize) -> u64 {
     net.nodes[node].repair.progress(net.now()).rows
@@ -85,7 +86,7 @@ fn retries_and_further_pages_are_answered_from_one_scan() {
     for number in 0..=PAGE_SERIES as u32 {
         batch.push(id(number), series(number).as_bytes(), &sample);
     }
-    drop(replica.append_replicated(&Arc::new(batch), None, 0).unwrap());
+    drop(replica.append(&Arc::new(batch), AppendOptions::replicated(0)).unwrap());
     let server = Server::default();
     let page = |replica: &Memory, id, from| {
         let ask = RepairQuery::Series { range: TimeRange::ALL, from };
