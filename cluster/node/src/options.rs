@@ -53,6 +53,8 @@ pub struct Options {
     pub write_timeout: Duration,
     /// Default timeout for a read to reach its quorum.
     pub read_timeout: Duration,
+    /// Timeout for the leader to confirm the view after a restart. Afterwards the node starts with its stored view.
+    pub refresh_timeout: Duration,
     /// Maximum number of threads per read.
     pub read_threads: usize,
     pub run_fragment: RunFragment,
@@ -120,6 +122,8 @@ impl Options {
             version: env!("CARGO_PKG_VERSION"),
             write_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(30),
+            // Enough for the peers to reconnect and to elect a leader, which take up to 2 s each.
+            refresh_timeout: Duration::from_secs(5),
             read_threads: CPUS.div_ceil(2).min(4),
             run_fragment: Arc::new(|_, _, _| Err("it has no query engine".to_owned())),
             fetch_bytes_max: 1 << 30,

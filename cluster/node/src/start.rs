@@ -141,7 +141,7 @@ pub async fn start(
     };
     let _control = [performer.task(stepping), performer.task(writing)];
     let running = Running { background: Vec::new(), log_closed, _control, _lock: lock };
-    Ok(Starting { shared, running, disk: file.disk })
+    Ok(Starting { shared, running, disk: file.disk, is_restart: how == StartMode::Open })
 }
 
 /// A node whose control plane is running but which may have no cluster yet. In that case it tells callers so.
@@ -149,6 +149,7 @@ pub struct Starting {
     shared: Arc<Shared>,
     running: Running,
     disk: u128,
+    is_restart: bool,
 }
 
 impl Starting {
@@ -160,17 +161,53 @@ impl Starting {
     /// Waits until the node belongs to a cluster. There is no timeout: the node waits until it can join a cluster or
     /// is told to create one ([`Handle::create`]).
     ///
+    /// A restarting member then learns the changes that it has missed, if a leader answers within
+    /// [`Options::refresh_timeout`]. The engine, requests and background work all begin later, so none of them needs a
+    /// wait of its own.
+    ///
     /// # Errors
     /// Fails if the data directory, the settings and the cluster are inconsistent. The message says how to fix that.
     pub async fn joined(self) -> Result<Boot, Error> {
-        let Starting { shared, running, disk } = self;
-        let view = tokio::select! { biased;
-            stop = shared.failed() => return Err(stop.into()),
-            view = shared.view_where(|_| true) => view,
+        let Starting { shared, running, disk, is_restart } = self;
+        let current_view = async {
+            shared.view_where(|_| true).await;
+            if is_restart {
+                refresh_view(&shared).await;
+            }
         };
+        tokio::select! { biased;
+            stop = shared.failed() => return Err(stop.into()),
+            () = current_view => {}
+        }
+        // The entries that the node has missed may have removed it.
+        if shared.has_failed() {
+            return Err(shared.failed().await.into());
+        }
+
+        let view = shared.known_view();
         let cluster = shared.facts.lock().origin.unwrap_or(view.cluster);
         let directory = Directory { cluster, node: view.me.0, disk, shards: view.shards() };
         Ok(Boot { shared, running, directory })
+    }
+}
+
+/// Waits until the view has everything that is committed, or for [`Options::refresh_timeout`].
+async fn refresh_view(shared: &Shared) {
+    if shared.known_view().nodes.len() > 1 {
+        (shared.options.progress)("asking the leader for the current settings".to_owned());
+    }
+
+    let refresh = async {
+        // A read without a known leader is repeated only after several ticks.
+        shared.view_where(|view| view.leader.is_some()).await;
+        shared.ask_control(|token| Event::Read { token }).await
+    };
+    let timeout_ms = shared.options.refresh_timeout.as_millis() as u64;
+    let is_current = matches!(shared.performer.within(timeout_ms, refresh).await, Some(Ok(_)));
+    if !is_current && !shared.has_failed() {
+        tracing::warn!(
+            "no leader answers, so this node starts with the settings that it had before it stopped"
+        );
     }
 }
 

@@ -688,7 +688,12 @@ async fn all_three_killed_at_once_come_back_unattended() {
     }
     let mut running = Vec::new();
     for (machine, address) in machines.iter_mut().zip(&addresses) {
-        running.push(machine.start(|options| options.listen = address.clone()).await);
+        let change = |options: &mut Options| {
+            options.listen = address.clone();
+            // The nodes start in turn, so the first one would wait in vain.
+            options.refresh_timeout = Duration::ZERO;
+        };
+        running.push(machine.start(change).await);
     }
     let mut often = interval(Duration::from_millis(50));
     let deadline = Instant::now() + LONG;
