@@ -19,7 +19,9 @@ use std::ops::RangeInclusive;
 pub const GROUPS_MAX: usize = 10_000;
 /// Maximum number of targets for which a [`Fill`] is kept.
 const FILLS_MAX: usize = 5_000;
-/// Sample time for which a [`Fill`] is kept. It exceeds the time for which a node holds a sample.
+/// Maximum number of [`FilledScrapes`]. They take 250 kB of each exchange at that number.
+const FILLED_SCRAPES_MAX: usize = 10_000;
+/// Sample time for which fills are remembered. It exceeds the time for which a node holds a sample.
 const FILL_KEEP_MS: i64 = 900_000;
 
 /// The replica of a group whose samples are stored. Times are sample times.
@@ -60,6 +62,19 @@ struct Fill {
     recorded_ms: i64,
 }
 
+/// A timestamp at which a standby has filled in series of a target.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct FilledScrape {
+    #[prost(sint64, tag = "1")]
+    pub time_ms: i64,
+    /// A hash of the standby's name.
+    #[prost(fixed32, tag = "2")]
+    pub replica: u32,
+}
+
+/// Filled scrapes, by a hash of their group, target and timestamp.
+pub type FilledScrapes = BTreeMap<u64, FilledScrape>;
+
 /// The newest sample time that the elected replica has stored, by term. The nodes merge theirs at the leader, outside
 /// the Raft log.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -72,6 +87,9 @@ pub struct Progress {
     /// Recent fills, by a hash of the target.
     #[prost(btree_map = "fixed64, message", tag = "3")]
     fills: BTreeMap<u64, Fill>,
+    /// The newest filled scrapes. Releases up to 0.4.0 neither record nor forward them.
+    #[prost(btree_map = "fixed64, message", tag = "4")]
+    scrapes: FilledScrapes,
 }
 
 impl Progress {
@@ -85,6 +103,23 @@ impl Progress {
         self.has_standby.extend(&other.has_standby);
         for (target, fill) in &other.fills {
             self.merge_fill(*target, *fill);
+        }
+        self.record_scrapes(&other.scrapes);
+    }
+
+    pub fn scrapes(&self) -> &FilledScrapes {
+        &self.scrapes
+    }
+
+    /// Adds filled scrapes, and forgets the oldest beyond the limit.
+    pub fn record_scrapes(&mut self, scrapes: &FilledScrapes) {
+        self.scrapes.extend(scrapes);
+        if self.scrapes.len() > FILLED_SCRAPES_MAX {
+            let mut by_age = Vec::from_iter(self.scrapes.iter().map(|(id, scrape)| (scrape.time_ms, *id)));
+            let excess = by_age.len() - FILLED_SCRAPES_MAX;
+            for (_, id) in by_age.select_nth_unstable(excess).0 {
+                self.scrapes.remove(id);
+            }
         }
     }
 
@@ -116,6 +151,7 @@ impl Progress {
         let terms: BTreeSet<u64> = elections.map(|election| election.term).collect();
         let oldest_ms = self.latest_ms().saturating_sub(FILL_KEEP_MS);
         self.fills.retain(|_, fill| fill.recorded_ms >= oldest_ms);
+        self.scrapes.retain(|_, scrape| scrape.time_ms >= oldest_ms);
         self.newest_ms.retain(|term, _| terms.contains(term));
         self.has_standby.retain(|term, _| terms.contains(term));
     }

@@ -4,8 +4,10 @@
 //! of the cluster.
 
 use super::gaps::{Check, Gaps, Verdict};
-use super::scrapes::{Scraped, Scrapes, Wait};
+use super::record::{Record, Target};
+use super::scrapes::{Scraped, Scrapes};
 use super::targets::{TARGET_LABELS, Targets, UP};
+use cluster_core::pairs::FilledScrapes;
 use ingest::pairs::{copy_series, labels_of, range_of};
 use model::dedup::level;
 use model::labels::METRIC_NAME;
@@ -55,16 +57,21 @@ impl Cadences {
 pub(super) struct Sorted {
     /// Includes invalid series, so that they are reported.
     pub missing: Batch,
+    /// Missing samples that must not be stored before all nodes have their record.
+    pub deferred: Batch,
     pub undecided: Batch,
     /// Number of series of which the elected replica seems to send nothing.
     pub unmatched: usize,
-    /// The series `up` in `missing`, each with the range of its samples.
-    pub missing_scrapes: Vec<(Labels, TimeRange)>,
+    /// The missing series `up`, each with the range of its samples.
+    pub missing_up: Vec<(Labels, TimeRange)>,
+    /// The record of all missing samples.
+    pub missing_scrapes: FilledScrapes,
 }
 
 pub(super) struct Comparison<'a> {
     rows: &'a Batch,
     check: &'a Check,
+    record: &'a Record<'a>,
     bound: &'a Bound<'a>,
     /// The series that are not sorted yet.
     open: Vec<Sent<'a>>,
@@ -92,7 +99,7 @@ fn rows_of(batch: &Batch, series: &BatchSeries) -> impl Iterator<Item = (i64, f6
         .chain(batch.histograms[series.histograms()].iter().map(|row| (row.timestamp, level(&row.histogram))))
 }
 
-fn target(labels: &Option<Labels>) -> [Option<&str>; 2] {
+fn target(labels: &Option<Labels>) -> Target<'_> {
     TARGET_LABELS.map(|name| labels.as_ref()?.get(name))
 }
 
@@ -100,11 +107,12 @@ impl<'a> Comparison<'a> {
     pub fn new(
         rows: &'a Batch,
         check: &'a Check,
+        record: &'a Record<'a>,
         bound: &'a Bound<'a>,
         limits: &ingest::Limits,
     ) -> Comparison<'a> {
         let open = rows.series.iter().map(|one| (one, labels_of(rows, one, limits))).collect();
-        Comparison { rows, check, bound, open, sorted: Sorted::default() }
+        Comparison { rows, check, record, bound, open, sorted: Sorted::default() }
     }
 
     fn range(&self) -> Option<TimeRange> {
@@ -122,20 +130,16 @@ impl<'a> Comparison<'a> {
         let name = labels.as_ref().and_then(Labels::metric_name).unwrap_or_default();
         let is_counter = one.histograms_len > 0 || COUNTER_SUFFIXES.iter().any(|end| name.ends_with(end));
         let live = without_markers(stored.iter().copied());
+        let target = target(labels);
+        let is_senders = |time| self.record.is_senders(target, time);
         let gaps = Gaps::new(&live, &without_markers(rows_of(self.rows, one)), is_counter, self.check)
+            .with_record(&is_senders)
             .within(|| (self.bound)(one.id, range_of(self.rows, one).max.0));
         let scraped = scrapes
             .zip(self.check.wait)
             .map(|(scrapes, wait)| Scraped::new(scrapes, stored, gaps.estimate_ms(), wait));
-        // A standby's own samples cover none of its scrapes. A lookup in the local copy leaves that to the cluster's read.
-        let follows_own = |time| {
-            matches!(self.check.wait, Some(Wait::Running { .. }))
-                && gaps.is_on_grid(time)
-                && scrapes.map_or(most < Verdict::Missing, |scrapes| scrapes.is_between_fills(time))
-        };
         let judge = |time, value| match (gaps.judge(time, value), &scraped) {
             (Verdict::Missing, Some(scraped)) => scraped.judge(time, value),
-            (Verdict::Covered, _) if !is_stale(value) && follows_own(time) => Verdict::Missing,
             (verdict, _) => verdict,
         };
 
@@ -143,15 +147,24 @@ impl<'a> Comparison<'a> {
             .map(|(time, value)| judge(time, value))
             .fold(Verdict::Covered, Verdict::max);
         if highest > Verdict::Covered && highest <= most {
-            let Sorted { missing, undecided, unmatched, missing_scrapes } = &mut self.sorted;
+            let Sorted { missing, deferred, undecided, unmatched, missing_up, missing_scrapes } =
+                &mut self.sorted;
+            // Several nodes fill a series in no order. If it has no other samples, their holes pass for its interval,
+            // and a node without the record would drop the samples that belong into them.
+            let is_deferred =
+                self.check.can_defer && live.iter().all(|(time, _)| is_senders(*time) == Some(true));
+            let missing = if is_deferred { deferred } else { missing };
             for (verdict, into) in [(Verdict::Missing, &mut *missing), (Verdict::Undecided, undecided)] {
                 copy_series(self.rows, one, self.rows.labels(one), into, |time, value| {
                     judge(time, value) == verdict
                 });
             }
-            if highest == Verdict::Missing && name == UP {
+            if let Some(copy) = missing.series.last().filter(|_| highest == Verdict::Missing) {
                 missing_scrapes
-                    .extend(labels.clone().zip(missing.series.last().map(|up| range_of(missing, up))));
+                    .extend(rows_of(missing, copy).map(|(time, _)| self.record.entry(target, time)));
+                if name == UP {
+                    missing_up.extend(labels.clone().map(|up| (up, range_of(missing, copy))));
+                }
             }
             let is_behind =
                 |last: &(i64, f64)| highest == Verdict::Missing && last.0 < range_of(self.rows, one).min.0;

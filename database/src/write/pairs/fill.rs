@@ -2,6 +2,7 @@
 
 use super::compare::{Comparison, Sorted};
 use super::gaps::Check;
+use super::record::Record;
 use super::scrapes::Wait;
 use super::standby::Piece;
 use super::{Held, INTERVAL, Senders, group_key, split_key};
@@ -66,7 +67,7 @@ impl Pipeline {
                 let from_ms = pairs.held.lock().fills_from_ms(now_ms, &election);
                 self.env.sleep(Duration::from_millis(from_ms.saturating_sub(now_ms))).await;
                 let ticket = ticket.derive(Origin::Failover, ticket.scope.clone());
-                let (filled, sorted) = self.fill_gaps(&ticket, moved, &replica, check).await?;
+                let (filled, sorted) = self.fill_gaps(&ticket, moved, &group, &replica, check).await?;
                 skipped.samples -= filled.written.samples;
                 skipped.histograms -= filled.written.histograms;
                 stored.add(filled);
@@ -128,7 +129,7 @@ impl Pipeline {
         let _storing = pairs.storing.lock().await;
         let elections = pairs.elections();
         let (mut held, check) = pairs.held.lock().take_due(pairs.running_ms(), &elections)?;
-        let Piece { group, replica, range, bytes, rows, .. } = &mut held.piece;
+        let Piece { group, replica, range, rows, .. } = &held.piece;
         let election = elections.get(group).filter(|election| election.replica == *replica);
         let (namespace, name) = split_key(group);
         if self.catalog.find(namespace).is_none_or(|found| group_key(&found.id, name) != *group) {
@@ -138,7 +139,7 @@ impl Pipeline {
         ticket.scope.account = self.env.resources.ledger.account(Share::Maintenance);
         let batch = rows.rows.unpack();
         let is_overdue = !check.is_final && range.max.0 <= check.complete_ms.saturating_add(AHEAD_MAX_MS);
-        let filled = self.fill_gaps(&ticket, batch, replica, check);
+        let filled = self.fill_gaps(&ticket, batch, group, replica, check);
         let sorted = match self.in_time(self.env.settings().write_timeout, filled).await {
             Ok((_, sorted)) => sorted,
             Err(error) => {
@@ -154,9 +155,15 @@ impl Pipeline {
             self.detector
                 .suggest(UNMATCHED, || format!("the replica {replica:?} of {name} in `{namespace}`"));
         }
+
+        let pack = |rest, rows: &Held| self.pack(rest, rows.ticket.clone(), rows.series);
+        if !sorted.deferred.series.is_empty() {
+            let rows = pack(sorted.deferred, &held.piece.rows);
+            pairs.held.lock().defer(pairs.running_ms(), &held, rows.memory.bytes(), rows);
+        }
         if !sorted.undecided.series.is_empty() {
-            *rows = self.pack(sorted.undecided, rows.ticket.clone(), rows.series);
-            *bytes = rows.memory.bytes();
+            held.piece.rows = pack(sorted.undecided, &held.piece.rows);
+            held.piece.bytes = held.piece.rows.memory.bytes();
             pairs.held.lock().restore(pairs.running_ms(), held);
         }
         Some(())
@@ -167,6 +174,7 @@ impl Pipeline {
         &self,
         ticket: &Ticket,
         rows: Batch,
+        group: &str,
         replica: &str,
         check: Check,
     ) -> Result<(Stored, Sorted), Error> {
@@ -179,11 +187,16 @@ impl Pipeline {
         let account = self.env.resources.ledger.account(Share::Queries);
         let env = self.env.clone();
         let pairs = self.pairs.clone();
-        let replica = env.engine.key().hash(replica.as_bytes());
+        let group = group.to_owned();
+        let replica = replica.to_owned();
         let compare = move || {
+            let sender = env.engine.key().hash(replica.as_bytes());
             let bound =
-                |series: SeriesId, time| pairs.cadences.lock().observe((series.0 ^ replica.0) as u64, time);
-            let mut comparison = Comparison::new(&rows, &check, &bound, &settings.ingest);
+                |series: SeriesId, time| pairs.cadences.lock().observe((series.0 ^ sender.0) as u64, time);
+            // A copy, because a lookup for each sample would compete with the writes for the lock.
+            let scrapes = pairs.held.lock().progress().scrapes().clone();
+            let record = Record::new(&scrapes, env.engine.key(), &group, &replica);
+            let mut comparison = Comparison::new(&rows, &check, &record, &bound, &settings.ingest);
             if !check.is_final {
                 let view = env.cluster.view();
                 comparison.with_replica(&*env.engine, &view.held_by(view.me), namespace.name());
@@ -202,7 +215,8 @@ impl Pipeline {
                 sorted => sorted?,
             };
             if matches!(check.wait, Some(Wait::Running { .. } | Wait::Stopping { .. })) {
-                for (up, range) in &sorted.missing_scrapes {
+                pairs.held.lock().record_scrapes(&sorted.missing_scrapes);
+                for (up, range) in &sorted.missing_up {
                     pairs.held.lock().record_fill(target(up), *range);
                 }
             }

@@ -9,8 +9,6 @@ const SKEW_MS: i64 = 10_000;
 pub const INTERVAL_MAX_MS: i64 = 300_000;
 /// The longest hole that nodes leave while they fill a series in no order.
 const HOLE_MAX_MS: i64 = 100_000;
-/// Maximum number of scrapes in a hole that is recognized although it passes for the interval.
-const HOLE_SCRAPES_MAX: i64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -28,12 +26,14 @@ pub struct Check {
     pub complete_ms: i64,
     /// The time after which stored samples may have holes, because several nodes fill them at once.
     pub regular_until_ms: i64,
-    /// The time after which the newest sample of a series is taken for the sender's own.
-    pub own_after_ms: i64,
+    /// The time from which no other elected replica has been stored, if the sender is known to be elected.
+    pub settled_ms: Option<i64>,
     /// Whether the samples cannot wait for a later check.
     pub is_final: bool,
     /// Whether an earlier attempt may have made the samples visible, but not durable.
     pub is_repeated: bool,
+    /// Whether missing samples can be held until the other nodes have their [record](super::record).
+    pub can_defer: bool,
     /// The wait for the other replica's scrapes, or `None` if the samples are compared with their series alone.
     pub wait: Option<Wait>,
 }
@@ -43,9 +43,10 @@ impl Check {
     pub const FINAL: Check = Check {
         complete_ms: i64::MIN,
         regular_until_ms: i64::MAX,
-        own_after_ms: i64::MAX,
+        settled_ms: None,
         is_final: true,
         is_repeated: false,
+        can_defer: false,
         wait: None,
     };
 }
@@ -58,7 +59,11 @@ pub struct Gaps<'a> {
     /// The time within which further samples are expected if the interval is unknown.
     wait_ms: i64,
     check: &'a Check,
+    is_senders: &'a IsSenders<'a>,
 }
+
+/// Callback for [`Record::is_senders`](super::record::Record::is_senders).
+type IsSenders<'a> = dyn Fn(i64) -> Option<bool> + 'a;
 
 /// Returns the median gap between samples, if `alike_min` gaps are about that long, or if it is long. A frequent
 /// gap of which the median is a multiple takes precedence.
@@ -92,7 +97,12 @@ impl<'a> Gaps<'a> {
         let regular = &stored[..stored.partition_point(|(time, _)| *time <= check.regular_until_ms)];
         // A single short gap may be a hole that another node is about to fill.
         let interval_ms = interval(regular, 2).into_iter().chain(interval(sent, 1)).min();
-        Gaps { stored, is_counter, interval_ms, wait_ms: INTERVAL_MAX_MS, check }
+        Gaps { stored, is_counter, interval_ms, wait_ms: INTERVAL_MAX_MS, check, is_senders: &|_| None }
+    }
+
+    /// Keeps the samples that the sender has filled in from covering its other scrapes.
+    pub fn with_record(self, is_senders: &'a IsSenders<'a>) -> Gaps<'a> {
+        Gaps { is_senders, ..self }
     }
 
     /// Shortens the wait for a series of unknown interval, if `bound` knows a time that the interval does not exceed.
@@ -109,6 +119,8 @@ impl<'a> Gaps<'a> {
     pub fn judge(&self, time: i64, value: f64) -> Verdict {
         let (before, after) = self.stored.split_at(self.stored.partition_point(|sample| sample.0 < time));
         let previous_ms = before.last().map(|sample| sample.0);
+        let [other_before_ms, other_after_ms] = [before.last(), after.first()]
+            .map(|sample| sample.map(|sample| sample.0).filter(|ms| !self.is_own(*ms, after.is_empty())));
         let is_covered = match after.first() {
             next if is_stale(value) => next.is_some(),
             Some(same) if same.0 == time => {
@@ -116,8 +128,7 @@ impl<'a> Gaps<'a> {
                 return if is_repeated { Verdict::Missing } else { Verdict::Covered };
             }
             next => {
-                let follows_own = next.is_none() && previous_ms > Some(self.check.own_after_ms);
-                !follows_own && self.has_scrape(previous_ms, time, next.map(|next| next.0))
+                self.has_scrape(other_before_ms, time, other_after_ms)
                     || self.is_counter && is_false_reset(before, time, value, next)
             }
         };
@@ -131,7 +142,7 @@ impl<'a> Gaps<'a> {
             (_, None) => previous_ms.unwrap_or(time).saturating_add(self.wait_ms).max(time),
         };
         let follows_closely = || {
-            previous_ms.zip(self.interval_ms).is_some_and(|(previous_ms, ms)| time - previous_ms < ms / 8 * 7)
+            other_before_ms.zip(self.interval_ms).is_some_and(|(other_ms, ms)| time - other_ms < ms / 8 * 7)
         };
         match is_covered {
             true => Verdict::Covered,
@@ -143,15 +154,11 @@ impl<'a> Gaps<'a> {
         }
     }
 
-    /// Returns whether `time` would be a further scrape of the stored samples' sender, if their interval were a hole.
-    pub fn is_on_grid(&self, time: i64) -> bool {
-        let Err(index) = self.stored.binary_search_by_key(&time, |sample| sample.0) else { return false };
-        let Some(((previous_ms, _), interval_ms)) = self.stored[..index].last().zip(self.interval_ms) else {
-            return false;
-        };
-        let distance_ms = time.saturating_sub(*previous_ms);
-        (2..=HOLE_SCRAPES_MAX)
-            .any(|count| distance_ms.saturating_mul(count).checked_rem(interval_ms) == Some(0))
+    /// Returns whether a stored sample is the sender's. Without a record, it counts as the elected replica's only at the
+    /// end of its series, so that a lost record doubles one scrape and not a whole backlog.
+    fn is_own(&self, stored_ms: i64, is_at_end: bool) -> bool {
+        let is_elected = self.check.settled_ms.is_some_and(|settled_ms| stored_ms > settled_ms);
+        (self.is_senders)(stored_ms).unwrap_or(is_elected && is_at_end)
     }
 
     /// A sample halfway to the next scrape counts as that one, because a longer gap would lower a rate.

@@ -1,8 +1,9 @@
 //! Stores one replica of each group of senders. [`cluster_core::pairs`] has the elections.
 //!
 //! Each node holds the other replicas' samples in its [`Standby`], until each is found covered or missing. A sample is
-//! missing if its series has a [gap](gaps) there, and the elected replica lacks that [scrape](scrapes). If the elected
-//! replica makes no progress, the node proposes a failover. All three decide without I/O.
+//! missing if its series has a [gap](gaps) there, and the elected replica lacks that [scrape](scrapes). The nodes
+//! share a [record] of the filled scrapes, so that a standby's own samples cover none of its others. If the elected
+//! replica makes no progress, the node proposes a failover. All of these decide without I/O.
 //!
 //! ```text
 //! request ─► split ─┬─ elected replica ────────────────────────────────────► sink
@@ -13,6 +14,7 @@
 mod compare;
 mod fill;
 mod gaps;
+mod record;
 mod scrapes;
 mod standby;
 mod targets;

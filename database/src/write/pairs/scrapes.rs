@@ -49,13 +49,6 @@ impl Scrapes {
         Scrapes { up, filled, interval_ms }
     }
 
-    /// Returns whether the scrapes on both sides of `time` are a standby's.
-    pub fn is_between_fills(&self, time: i64) -> bool {
-        let [previous, next] = around(&self.up, time);
-        previous.is_some_and(|scrape| self.is_filled(scrape.0))
-            && next.is_none_or(|scrape| self.is_filled(scrape.0))
-    }
-
     fn is_filled(&self, time: i64) -> bool {
         self.filled.as_ref().is_some_and(|filled| filled.contains(&time))
     }

@@ -4,7 +4,7 @@
 
 use super::gaps::{Check, INTERVAL_MAX_MS};
 use super::scrapes::Wait;
-use cluster_core::pairs::{Election, Elections, Progress};
+use cluster_core::pairs::{Election, Elections, FilledScrapes, Progress};
 use cluster_core::placement::NodeId;
 use model::{SeriesId, TimeRange};
 use resources::fair;
@@ -34,6 +34,8 @@ const EXCHANGES_MIN: u32 = 3;
 const FAILURES_MAX: u32 = 2;
 /// Sample time by which the elected replica has passed a piece at its first check, and the interval of further checks.
 const CHECK_MS: u64 = 10_000;
+/// Time in which a record reaches all nodes. That takes two exchanges with the leader, a second apart.
+const SPREAD_MS: u64 = 4_000;
 /// Sample time by which one standby precedes the next, so that only one of them fills a series.
 const PRECEDENCE_MS: i64 = 20_000;
 
@@ -54,6 +56,8 @@ pub struct Held<T> {
     pub piece: Piece<T>,
     /// Whether an attempt to store it has failed.
     pub has_failed: bool,
+    /// Whether its samples were found missing, and recorded, in an earlier check.
+    is_recorded: bool,
     arrived_ms: u64,
     /// The time before which it is not checked again.
     rests_until_ms: u64,
@@ -164,6 +168,10 @@ impl<T> Standby<T> {
         self.progress.record_fill(target, range.min.0, range.max.0);
     }
 
+    pub fn record_scrapes(&mut self, scrapes: &FilledScrapes) {
+        self.progress.record_scrapes(scrapes);
+    }
+
     /// Records that the node's elections include everything that was committed before `asked_ms`.
     pub fn renew_lease(&mut self, asked_ms: u64) {
         self.lease_until_ms = self.lease_until_ms.max(asked_ms + LEASE_MS);
@@ -188,7 +196,13 @@ impl<T> Standby<T> {
         let own = || pieces.filter(|one| is_own(&one.group)).map(|one| one.bytes).sum();
         let fits = fair::admits(self.bytes + piece.bytes, self.bytes_max, own) || self.bytes == 0;
         if fits {
-            self.insert(Held { piece, has_failed: false, arrived_ms: now_ms, rests_until_ms: 0 });
+            self.insert(Held {
+                piece,
+                has_failed: false,
+                is_recorded: false,
+                arrived_ms: now_ms,
+                rests_until_ms: 0,
+            });
         }
         fits
     }
@@ -199,6 +213,14 @@ impl<T> Standby<T> {
         let rests_until_ms =
             if held.has_failed { now_ms + CHECK_MS / 5 } else { (now_ms + 1).next_multiple_of(CHECK_MS) };
         self.insert(Held { rests_until_ms, ..held });
+    }
+
+    /// Takes back missing samples of `held` until all nodes have their record, regardless of the limit.
+    pub fn defer(&mut self, now_ms: u64, held: &Held<T>, bytes: u64, rows: T) {
+        let Piece { group, replica, range, .. } = &held.piece;
+        let piece =
+            Piece { group: group.clone(), replica: replica.clone(), range: *range, probe: None, bytes, rows };
+        self.insert(Held { piece, is_recorded: true, rests_until_ms: now_ms + SPREAD_MS, ..*held });
     }
 
     fn insert(&mut self, held: Held<T>) {
@@ -240,7 +262,7 @@ impl<T> Standby<T> {
                     i64::MAX
                 },
                 // After a failover that this node has missed, the newest samples are the other replica's.
-                own_after_ms: if self.has_lease(now_ms) { election.settled_ms } else { i64::MAX },
+                settled_ms: self.has_lease(now_ms).then_some(election.settled_ms),
                 ..Check::FINAL
             };
         }
@@ -334,7 +356,8 @@ impl<T> Standby<T> {
         let is_repeated = held.has_failed || !is_standby;
         let wait =
             check.wait.or(election.map(|election| Wait::Replaced { handover_ms: election.handover_ms }));
-        Some((held, Check { is_repeated, wait, ..check }))
+        let can_defer = !check.is_final && !held.is_recorded;
+        Some((held, Check { is_repeated, can_defer, wait, ..check }))
     }
 }
 

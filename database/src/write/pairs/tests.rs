@@ -1,23 +1,25 @@
 //! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
 
 use super::gaps::{Check, Gaps, Verdict};
+use super::record::Record;
 use super::scrapes::{Scraped, Scrapes, Wait};
 use super::standby::{Piece, Standby};
 use super::targets::Targets;
 use cluster_core::Feature;
 use cluster_core::details::DetailsPatch;
-use cluster_core::pairs::{Election, Elections, GROUPS_MAX, Progress};
+use cluster_core::pairs::{Election, Elections, FilledScrape, FilledScrapes, GROUPS_MAX, Progress};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Cluster, Command, CommandRequest, Profile, State};
 use disk::Rng;
-use model::{SeriesId, TimeRange};
+use model::{SeriesId, SeriesKey, TimeRange};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::ops::Range;
 
 const GROUP: &str = "group";
 const REPLICAS: [&str; 2] = ["a", "b"];
-const SERIES: usize = 3;
+const INSTANCES: [&str; 3] = ["0", "1", "2"];
+const SERIES: usize = INSTANCES.len();
 const TICK_MS: i64 = 250;
 const END_MS: i64 = 900_000;
 
@@ -126,14 +128,23 @@ struct Database([BTreeMap<i64, f64>; SERIES]);
 
 impl Database {
     /// Stores the missing samples of a piece, and leaves the undecided ones in it.
-    fn fill(&mut self, Piece { range, rows: (series, samples), .. }: &mut Piece<Rows>, check: &Check) {
+    fn fill(&mut self, standby: &mut Standby<Rows>, piece: &mut Piece<Rows>, check: &Check) {
+        let Piece { group, replica, range, rows: (series, samples), .. } = piece;
         let window = self.0[*series].range(range.min.0 - 300_000..range.max.0 + 300_000);
         let stored: Vec<(i64, f64)> = window.map(|(time, value)| (*time, *value)).collect();
-        let gaps = Gaps::new(&stored, samples, true, check);
-        self.0[*series].extend(
-            samples.iter().copied().filter(|(time, value)| gaps.judge(*time, *value) == Verdict::Missing),
-        );
+        let record = Record::new(standby.progress().scrapes(), SeriesKey::of_cluster(1), group, replica);
+        let target = [None, Some(INSTANCES[*series])];
+        let is_senders = |time| record.is_senders(target, time);
+        let gaps = Gaps::new(&stored, samples, true, check).with_record(&is_senders);
+
+        let is_missing = |(time, value): &(i64, f64)| gaps.judge(*time, *value) == Verdict::Missing;
+        let missing = Vec::from_iter(samples.iter().copied().filter(is_missing));
         samples.retain(|(time, value)| gaps.judge(*time, *value) == Verdict::Undecided);
+        if matches!(check.wait, Some(Wait::Running { .. })) {
+            let scrapes = missing.iter().map(|(time, _)| record.entry(target, *time)).collect();
+            standby.record_scrapes(&scrapes);
+        }
+        self.0[*series].extend(missing);
     }
 
     /// Handles a request. Returns false if the sender must retry.
@@ -151,7 +162,7 @@ impl Database {
             Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
             Some(_) => {
                 let check = Check { is_repeated: true, ..standby.check(now_ms, &piece, election) };
-                self.fill(&mut piece, &check)
+                self.fill(standby, &mut piece, &check)
             }
         }
         standby.advance(election, newest_ms);
@@ -220,7 +231,7 @@ fn run(plan: &Plan, rng: &mut Rng) -> (Database, u64, bool) {
             elect(&mut state, candidates);
         }
         while let Some((mut held, check)) = standby.take_due(now_ms, elections) {
-            database.fill(&mut held.piece, &check);
+            database.fill(standby, &mut held.piece, &check);
             if !held.piece.rows.1.is_empty() {
                 standby.restore(now_ms, held);
             }
@@ -558,9 +569,58 @@ fn frequent_holes_are_not_taken_for_the_interval() {
 }
 
 #[test]
-fn only_exact_fractions_of_the_interval_are_on_its_grid() {
-    let stored = [0, 45_000, 90_000].map(|time| (time, 1.0));
-    let gaps = Gaps::new(&stored, &[], false, &Check::FINAL);
-    assert!([15_000, 75_000, 105_000].into_iter().all(|time| gaps.is_on_grid(time)));
-    assert!(![-15_000, 15_001, 45_000].into_iter().any(|time| gaps.is_on_grid(time)));
+fn only_samples_of_other_replicas_cover_a_jittered_scrape() {
+    let stored = [(120, 1.0), (45_310, 1.0), (90_045, 1.0)];
+    let key = SeriesKey::of_cluster(1);
+    let target = [Some("job"), Some("host")];
+    let empty = FilledScrapes::new();
+    let mut at_peer = Progress::default();
+    at_peer.record_scrapes(
+        &stored.map(|(time, _)| Record::new(&empty, key, GROUP, "b").entry(target, time)).into(),
+    );
+    let mut progress = Progress::default();
+    progress.merge(&at_peer);
+
+    let judge = |replica, target, check: &Check, time| {
+        let record = Record::new(progress.scrapes(), key, GROUP, replica);
+        let is_senders = |time| record.is_senders(target, time);
+        Gaps::new(&stored, &[], false, check).with_record(&is_senders).judge(time, 1.0)
+    };
+    let of_standby = Check { complete_ms: i64::MAX, ..Check::FINAL };
+    for time in [15_207, 75_001, 105_433] {
+        assert_eq!(judge("b", target, &of_standby, time), Verdict::Missing);
+        assert_eq!(judge("b", [Some("job"), Some("other")], &of_standby, time), Verdict::Covered);
+        assert_eq!(judge("c", target, &of_standby, time), Verdict::Covered);
+        assert_eq!(
+            judge("a", target, &check_of_elected(&Election::first("a"), time), time),
+            Verdict::Covered
+        );
+    }
+}
+
+#[test]
+fn deferred_samples_are_due_after_their_record_has_spread_and_are_not_deferred_again() {
+    let elections = only(Election { term: 1, ..Election::first("a") });
+    let mut standby = Standby::new(10);
+    assert!(standby.hold(0, piece("b", (0, vec![(0, 0.0)])), |_| false));
+    standby.advance(&elections[GROUP], 60_000);
+    standby.step(0, &elections);
+
+    let (held, check) = standby.take_due(0, &elections).unwrap();
+    assert!(check.can_defer);
+    standby.defer(0, &held, 1, held.piece.rows.clone());
+    assert!(standby.take_due(3_000, &elections).is_none());
+    assert!(!standby.take_due(4_000, &elections).unwrap().1.can_defer);
+}
+
+#[test]
+fn record_of_filled_scrapes_forgets_the_oldest() {
+    let mut progress = Progress::default();
+    let scrape = |time_ms: i64| (u64::MAX - time_ms as u64, FilledScrape { time_ms, replica: 0 });
+    progress.record_scrapes(&(0..12_000).map(scrape).collect());
+    assert_eq!(*progress.scrapes(), (2_000..12_000).map(scrape).collect());
+
+    progress.advance(1, 911_999);
+    progress.retain([].into_iter());
+    assert_eq!(*progress.scrapes(), [scrape(11_999)].into());
 }

@@ -9,6 +9,8 @@ use std::ops::Range;
 
 /// Time for which the senders continue after the checked samples, so that no node still holds one of those.
 const TAIL: i64 = 7 * MINUTE;
+/// Bound on the delay of each scrape of the standby's own target, in milliseconds.
+const JITTER: u64 = 500;
 /// The target that only the standby has.
 pub const STANDBY_INSTANCE: u64 = 99;
 
@@ -126,9 +128,10 @@ impl CalmDay {
     /// Returns the samples of a target that the elected replica lacks.
     fn add_target_of_standby(&mut self, start: i64) -> Vec<(i64, Sample)> {
         let mut samples = Vec::new();
-        // The first scrapes can be thinned, because the interval of their series is not known yet.
-        let promised = start + (4 * self.interval).max(5 * MINUTE)..self.end - 3 * self.interval - MINUTE;
-        for scrape in (start..self.end).step_by(self.interval as usize) {
+        // The last scrapes may still be held.
+        let promised = ..self.end - 3 * self.interval - MINUTE;
+        for due in (start..self.end).step_by(self.interval as usize) {
+            let scrape = due + (mix(due as u64) % JITTER) as i64;
             for (metric, time) in
                 [("up", scrape), ("build_info", scrape), ("container_bytes", scrape - 40_500)]
             {
