@@ -5,7 +5,7 @@
 
 use super::latency::{LatencyTracker, WriteLatencies};
 use super::origin::{Admission, Stage};
-use super::stages::{Appended, Interruption};
+use super::stages::{Interruption, PendingWrite};
 use super::uptime::Uptime;
 use super::{Origin, PairDetector, Pairs, SeriesLimiter, Ticket};
 use crate::Error;
@@ -129,7 +129,7 @@ impl Pipeline {
         plant!(RefuseForPlacement, return Err(model::Error::Busy(Busy::PlacementChanging).into()));
         let namespace = self.admit(ticket).await?;
         let start = self.env.now();
-        let Appended { mut stored, relabeled, standby_exemplars, senders, _limits } =
+        let PendingWrite { mut stored, relabeled, standby_exemplars, senders, _limits } =
             self.store(ticket, &namespace, &mut rows).await?;
         let mut standby = Counted::default();
         if !senders.is_empty() {
@@ -189,7 +189,7 @@ impl Pipeline {
         ticket: &Ticket,
         namespace: &Namespace,
         rows: &mut Rows<'_>,
-    ) -> Result<Appended, Error> {
+    ) -> Result<PendingWrite, Error> {
         let settings = self.env.settings();
         let start = self.env.now();
         let mut adopting = None;
@@ -226,7 +226,7 @@ impl Pipeline {
         rows: &mut Rows<'_>,
         settings: &Settings,
         has_adopted: bool,
-    ) -> Result<Appended, Interruption> {
+    ) -> Result<PendingWrite, Interruption> {
         let start = self.env.now();
         let permit = match ticket.origin.needs(Admission::Queue) {
             true => Some(

@@ -30,7 +30,8 @@ impl<E: Into<Error>> From<E> for Interruption {
     }
 }
 
-pub(super) struct Appended {
+/// A write that is appended, and may not be durable yet.
+pub(super) struct PendingWrite {
     pub stored: Stored,
     /// The samples that relabelling dropped.
     pub relabeled: Counted,
@@ -50,7 +51,7 @@ impl Pipeline {
         rows: &mut Rows,
         limits: Limits,
         has_adopted: bool,
-    ) -> Result<Appended, Interruption> {
+    ) -> Result<PendingWrite, Interruption> {
         let mut cursor = ticket.deletions.clone();
         let deletions = cursor.advance(i64::MAX);
         ticket.check()?;
@@ -137,7 +138,7 @@ impl Pipeline {
             }
         }
         let stored = ingest::store(&*self.sink(ticket, namespace, fence), rows.batch, decoded, &limits)?;
-        Ok(Appended { stored, relabeled, standby_exemplars, senders, _limits: limits })
+        Ok(PendingWrite { stored, relabeled, standby_exemplars, senders, _limits: limits })
     }
 
     fn sink(&self, ticket: &Ticket, namespace: &Namespace, fence: Fence) -> Arc<dyn Sink> {
