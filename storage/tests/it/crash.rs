@@ -245,12 +245,48 @@ fn leftovers(vfs: &CrashVfs) -> Vec<String> {
     all
 }
 
-/// Returns `K` and `N` of `CRASH_SHARE=K/N`, which selects every Nth state from the Kth on. `0/1` selects all states.
-pub fn share() -> (usize, usize) {
-    let text = std::env::var("CRASH_SHARE").unwrap_or("0/32".into());
-    println!("CRASH_SHARE={text}");
-    let (share, shares) = text.split_once('/').expect("CRASH_SHARE is K/N");
-    (share.parse().unwrap(), shares.parse().unwrap())
+/// One of `count` equal parts of a sequence of crash states.
+#[derive(Clone, Copy)]
+pub struct CrashShare {
+    number: usize,
+    pub count: usize,
+}
+
+impl CrashShare {
+    /// Reads `CRASH_SHARE=K/N`, which selects the Kth of N parts. `0/1` selects all states.
+    pub fn from_env() -> CrashShare {
+        let text = std::env::var("CRASH_SHARE").unwrap_or("0/32".into());
+        println!("CRASH_SHARE={text}");
+        let (number, count) = text.split_once('/').expect("CRASH_SHARE is K/N");
+        CrashShare { number: number.parse().unwrap(), count: count.parse().unwrap() }
+    }
+
+    /// Returns whether this part has the state at `index`. It has one state of each run of `count`.
+    pub fn includes(self, index: usize) -> bool {
+        // Workloads repeat their operations, so a fixed stride could miss the same operation in every repetition.
+        let run = index / self.count;
+        let offset = disk::Rng(run as u64).below(self.count as u64) as usize;
+        (index + offset) % self.count == self.number
+    }
+
+    /// Returns the states of this part.
+    pub fn select<T>(self, states: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+        states.enumerate().filter(move |(index, _)| self.includes(*index)).map(|(_, state)| state)
+    }
+}
+
+#[test]
+fn crash_shares_partition_the_states_and_reach_every_step_of_a_repeating_workload() {
+    let share = |number| CrashShare { number, count: 32 };
+    for index in 0..1_000 {
+        assert_eq!((0..32).filter(|number| share(*number).includes(index)).count(), 1);
+    }
+    assert_eq!(share(0).select(0..32_000).count(), 1_000);
+
+    for period in 1..=96 {
+        let steps = BTreeSet::from_iter(share(0).select(0..32_000).map(|index| index % period));
+        assert_eq!(steps.len(), period);
+    }
 }
 
 #[test]
@@ -267,9 +303,9 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
         return;
     }
     let exploration = Exploration { subsets_max: 64, samples: 48, seed };
-    let (share, shares) = share();
+    let share = CrashShare::from_env();
     // Every sixteenth state is also tested with writes after the recovery.
-    let states = std::sync::Mutex::new(journal.states(&exploration).skip(share).step_by(shares).enumerate());
+    let states = std::sync::Mutex::new(share.select(journal.states(&exploration)).enumerate());
     let (mut total, mut deep_total) = (0u64, 0u64);
     let workers = std::thread::available_parallelism().map_or(1, |n| n.get().min(8));
     std::thread::scope(|scope| {
@@ -303,7 +339,7 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
         "{total} states after {} operations explored, {deep_total} of them written to and flushed afterwards; seed {seed}",
         journal.len()
     );
-    assert!(total >= 20_000 / shares as u64, "only {total} states");
+    assert!(total >= 20_000 / share.count as u64, "only {total} states");
 }
 
 #[test]

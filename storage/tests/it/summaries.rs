@@ -374,9 +374,10 @@ fn workload() -> History {
 #[test]
 fn no_crash_while_summarizing_or_expiring_loses_a_summary_or_leaves_a_wrong_one_in_use() {
     let History { vfs, horizons, totals } = workload();
-    let ((share, shares), mut count) = (crate::crash::share(), 0);
+    let share = crate::crash::CrashShare::from_env();
+    let mut count = 0;
     let exploration = Exploration { subsets_max: 8, samples: 4, seed: 1 };
-    for crash in vfs.journal().states(&exploration).skip(share).step_by(shares) {
+    for crash in share.select(vfs.journal().states(&exploration)) {
         let horizon = horizons.iter().rfind(|(position, _)| *position <= crash.after).unwrap().1;
         let mut world = world(&crash.vfs);
         world.options.downsampling = settings(horizon);
@@ -395,5 +396,5 @@ fn no_crash_while_summarizing_or_expiring_loses_a_summary_or_leaves_a_wrong_one_
         count += 1;
     }
     println!("{count} states");
-    assert!(count >= 500 / shares, "only {count} states");
+    assert!(count >= 500 / share.count, "only {count} states");
 }

@@ -93,11 +93,11 @@ fn interleave(
 #[test]
 fn no_crash_between_two_tasks_loses_a_sample_or_undoes_a_deletion() {
     let prepared = prepare();
-    let (share, shares) = crate::crash::share();
+    let share = crate::crash::CrashShare::from_env();
     let mut states = 0;
     let mut is_selected = || {
         states += 1;
-        states % shares == share
+        share.includes(states)
     };
     let mut interleavings = 0;
     for first in TASKS {
