@@ -6,6 +6,7 @@
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use cluster_replication::read::{Bounds, Effect, Event, Plan, Select, serve};
+use model::downsample::{Resolution, Summary, Tiers};
 use model::*;
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -53,6 +54,24 @@ impl SeriesSet for Series {
             into.values.pop();
         }
         Ok(())
+    }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
     }
 }
 
@@ -169,6 +188,54 @@ impl Replica for Copy {
     }
     fn sealed(&self) -> Option<&dyn SealedBlocks> {
         None
+    }
+
+    fn ledger(&self) -> Ledger {
+        Ledger::unlimited()
+    }
+
+    fn arrivals(&self, _: Shard) -> Vec<Arrival> {
+        Vec::new()
+    }
+
+    fn reconcile(&self, _: Shard, _: TimeRange, _: u64, _: &[u64], _: &[Matcher]) -> Option<Vec<SeriesId>> {
+        None
+    }
+
+    fn summarized(&self, _: Shard, _: TimeRange, _: u64) -> Result<Option<Digest>, Error> {
+        Ok(None)
+    }
+
+    fn visible(&self, range: TimeRange) -> TimeRange {
+        range
+    }
+
+    fn recover(&self, _: u64) -> Result<Recovery, Error> {
+        Ok(Recovery::Lacks(Vec::new()))
+    }
+
+    fn bad_pages(&self) -> Vec<BlockPage> {
+        Vec::new()
+    }
+
+    fn read_page(&self, _: &BlockPage) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn restore_page(&self, _: u64, _: &BlockPage, _: &[u8]) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
+    fn oldest_uncommitted(&self) -> Option<u64> {
+        None
+    }
+
+    fn is_at_series_limit(&self) -> bool {
+        false
     }
 }
 

@@ -36,6 +36,7 @@ pub mod time;
 pub mod value;
 pub mod varint;
 mod warning;
+mod wrapped;
 
 pub use batch::{Batch, BatchSeries, HistogramRow};
 pub use clock::Clock;
@@ -62,3 +63,4 @@ pub use source::{LabelQuery, Limited, Samples, Selection, SeriesSet, Source};
 pub use table::Table;
 pub use time::{TimeRange, Timestamp};
 pub use warning::Warning;
+pub use wrapped::{SeriesAdapter, WrappedSet};

@@ -6,14 +6,14 @@ use crate::{
 use std::sync::Arc;
 
 /// One node's replicas of shards. Methods block, like those of [`Source`].
+///
+/// No method has a default, so that a wrapper cannot forget to pass one on.
 pub trait Replica: Sink + Source {
     /// Returns the number of shards.
     fn shards(&self) -> u32;
 
     /// Returns the ledger in which work on this replica counts its memory.
-    fn ledger(&self) -> Ledger {
-        Ledger::unlimited()
-    }
+    fn ledger(&self) -> Ledger;
 
     /// Returns the number of the last deletion that was durably applied.
     fn deleted(&self) -> i64;
@@ -39,34 +39,26 @@ pub trait Replica: Sink + Source {
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>>;
 
     /// Returns the latest appends to a shard, which other replicas may not have received yet.
-    fn arrivals(&self, _shard: Shard) -> Vec<Arrival> {
-        Vec::new()
-    }
+    fn arrivals(&self, shard: Shard) -> Vec<Arrival>;
 
     /// Returns the matching series of which another replica may lack rows in `range`, without reading samples. That
     /// replica has the lower 64 bits `digest` for the range, and the digests `arrivals` of its [`Replica::arrivals`].
     /// Returns `None` if the replicas differ by more than their latest appends.
     fn reconcile(
         &self,
-        _shard: Shard,
-        _range: TimeRange,
-        _digest: u64,
-        _arrivals: &[u64],
-        _matchers: &[Matcher],
-    ) -> Option<Vec<SeriesId>> {
-        None
-    }
+        shard: Shard,
+        range: TimeRange,
+        digest: u64,
+        arrivals: &[u64],
+        matchers: &[Matcher],
+    ) -> Option<Vec<SeriesId>>;
 
     /// Returns a digest of the samples of the whole `days`, if this replica's summaries of them are up to date and were
     /// made under the downsampling settings with the hash `settings`.
-    fn summarized(&self, _shard: Shard, _days: TimeRange, _settings: u64) -> Result<Option<Digest>, Error> {
-        Ok(None)
-    }
+    fn summarized(&self, shard: Shard, days: TimeRange, settings: u64) -> Result<Option<Digest>, Error>;
 
     /// Returns the part of `range` that reads do not hide as expired.
-    fn visible(&self, range: TimeRange) -> TimeRange {
-        range
-    }
+    fn visible(&self, range: TimeRange) -> TimeRange;
 
     /// Returns per-series digests that sum to [`Replica::digest`], sorted by id. Omits series without samples in
     /// `range`.
@@ -92,40 +84,26 @@ pub trait Replica: Sink + Source {
 
     /// Reads the quarantined file of the damage record `number` again, and stores the samples that have become readable.
     /// Clears the record if all lost samples are verified to be back, from whatever source.
-    fn recover(&self, _number: u64) -> Result<Recovery, Error> {
-        Ok(Recovery::Lacks(Vec::new()))
-    }
+    fn recover(&self, number: u64) -> Result<Recovery, Error>;
 
     /// Returns the bad pages of the large blocks that are still in use, because restoring those saves their salvage.
-    fn bad_pages(&self) -> Vec<BlockPage> {
-        Vec::new()
-    }
+    fn bad_pages(&self) -> Vec<BlockPage>;
 
     /// Returns this page of each local file that may be a copy of its block, even a damaged one, without verification.
-    fn read_page(&self, _page: &BlockPage) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
+    fn read_page(&self, page: &BlockPage) -> Vec<Vec<u8>>;
 
     /// Writes `bytes` into the quarantined file of the damage record `number`, if they have the checksum of `page`.
     /// Returns whether they do. With [`Damage::PENDING`], it is a page from [`Replica::bad_pages`].
-    fn restore_page(&self, _number: u64, _page: &BlockPage, _bytes: &[u8]) -> Result<bool, Error> {
-        Ok(false)
-    }
+    fn restore_page(&self, number: u64, page: &BlockPage, bytes: &[u8]) -> Result<bool, Error>;
 
     /// Returns whether the replica currently rejects writes because its disk is nearly full or has failed.
-    fn is_read_only(&self) -> bool {
-        false
-    }
+    fn is_read_only(&self) -> bool;
 
     /// Returns the log position of the oldest record that waits for a commit. Never waits for the disk.
-    fn oldest_uncommitted(&self) -> Option<u64> {
-        None
-    }
+    fn oldest_uncommitted(&self) -> Option<u64>;
 
     /// Returns whether the replica currently rejects all new series, or those of a fast growing metric.
-    fn is_at_series_limit(&self) -> bool {
-        false
-    }
+    fn is_at_series_limit(&self) -> bool;
 
     /// Clears the damage record `number`, and deletes its quarantined file. Call this once its range has been durably
     /// refetched from enough undamaged replicas, or an administrator has accepted the loss.

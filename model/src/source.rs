@@ -98,6 +98,8 @@ pub struct Limited<T> {
 
 /// The series that a selector matched. Samples are decoded on demand, on the caller's thread and into the caller's
 /// buffers, so that many threads can read one set.
+///
+/// No method has a default that could hide an omission. [`WrappedSet`](crate::WrappedSet) passes on another set.
 pub trait SeriesSet: Send + Sync {
     /// Returns the number of series.
     fn len(&self) -> usize;
@@ -115,26 +117,20 @@ pub trait SeriesSet: Send + Sync {
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error>;
 
     /// Returns the summaries that series `index` has, if it is downsampled.
-    fn tiers(&self, _index: usize) -> Option<&Tiers> {
-        None
-    }
+    fn tiers(&self, index: usize) -> Option<&Tiers>;
 
     /// Appends, in time order, summaries of series `index` that overlap `range`. Where samples exist, each summary is
     /// exactly that of the samples, and any may be missing.
     fn read_summaries(
         &self,
-        _index: usize,
-        _resolution: Resolution,
-        _range: TimeRange,
-        _into: &mut Vec<Summary>,
-    ) -> Result<(), Error> {
-        Ok(())
-    }
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error>;
 
     /// Returns warnings for the client, such as replicas that did not respond.
-    fn warnings(&self) -> &[Warning] {
-        &[]
-    }
+    fn warnings(&self) -> &[Warning];
 }
 
 /// The samples of one series, in columns. Floats and histograms are stored separately, each sorted by time, and no

@@ -7,11 +7,12 @@ mod sealed;
 
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
+use model::downsample::{Resolution, Summary, Tiers};
 use model::{
-    AppendOptions, Appended, Batch, BatchSeries, Busy, Damage, Deletion, Digest, Durable, Error, Exemplar,
-    Forgotten, Histogram, HistogramRow, LabelQuery, Labels, Limited, Matcher, Metadata, RejectReason,
-    Rejection, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet, Shard, ShardSet,
-    Sink, Source, TimeRange, Written, value::Value,
+    AppendOptions, Appended, Arrival, Batch, BatchSeries, BlockPage, Busy, Damage, Deletion, Digest, Durable,
+    Error, Exemplar, Forgotten, Histogram, HistogramRow, LabelQuery, Labels, Ledger, Limited, Matcher,
+    Metadata, Recovery, RejectReason, Rejection, Replica, Samples, SealedBlocks, Selection, SeriesId,
+    SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source, TimeRange, Warning, Written, value::Value,
 };
 use parking_lot::Mutex;
 use std::cmp::Ordering;
@@ -459,6 +460,24 @@ impl SeriesSet for Selected {
         *into = samples(&self.0[index].2, range);
         Ok(())
     }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
+    }
 }
 
 impl Replica for Memory {
@@ -597,6 +616,54 @@ impl Replica for Memory {
 
     fn sealed(&self) -> Option<&dyn SealedBlocks> {
         Some(self)
+    }
+
+    fn ledger(&self) -> Ledger {
+        Ledger::unlimited()
+    }
+
+    fn arrivals(&self, _: Shard) -> Vec<Arrival> {
+        Vec::new()
+    }
+
+    fn reconcile(&self, _: Shard, _: TimeRange, _: u64, _: &[u64], _: &[Matcher]) -> Option<Vec<SeriesId>> {
+        None
+    }
+
+    fn summarized(&self, _: Shard, _: TimeRange, _: u64) -> Result<Option<Digest>, Error> {
+        Ok(None)
+    }
+
+    fn visible(&self, range: TimeRange) -> TimeRange {
+        range
+    }
+
+    fn recover(&self, _: u64) -> Result<Recovery, Error> {
+        Ok(Recovery::Lacks(Vec::new()))
+    }
+
+    fn bad_pages(&self) -> Vec<BlockPage> {
+        Vec::new()
+    }
+
+    fn read_page(&self, _: &BlockPage) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn restore_page(&self, _: u64, _: &BlockPage, _: &[u8]) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
+    fn oldest_uncommitted(&self) -> Option<u64> {
+        None
+    }
+
+    fn is_at_series_limit(&self) -> bool {
+        false
     }
 }
 

@@ -159,13 +159,14 @@ impl Scan {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use model::downsample::{Resolution, Summary, Tiers};
     use model::{Error::Corrupt, LabelQuery, Limited, Metadata};
     use parking_lot::Mutex;
 
     /// Series named by single letters. Reading an upper-case one finds corrupt data.
-    struct Set(&'static str, Vec<Warning>);
+    pub struct Set(pub &'static str, pub Vec<Warning>);
 
     impl SeriesSet for Set {
         fn len(&self) -> usize {
@@ -190,6 +191,20 @@ mod tests {
 
         fn warnings(&self) -> &[Warning] {
             &self.1
+        }
+
+        fn tiers(&self, _: usize) -> Option<&Tiers> {
+            None
+        }
+
+        fn read_summaries(
+            &self,
+            _: usize,
+            _: Resolution,
+            _: TimeRange,
+            _: &mut Vec<Summary>,
+        ) -> Result<(), model::Error> {
+            Ok(())
         }
     }
 

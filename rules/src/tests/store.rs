@@ -2,10 +2,11 @@
 
 use crate::{Failure, Group, Host, Notification, Options, Read, Sample, spec};
 use database::Arrivals;
+use model::downsample::{Resolution, Summary, Tiers};
 use model::value::{cmp_floats, is_stale};
 use model::{
     Account, Error, LabelQuery, Labels, Limited, Metadata, Samples, Selection, SeriesId, SeriesKey,
-    SeriesSet, Source, TimeRange, Timestamp,
+    SeriesSet, Source, TimeRange, Timestamp, Warning,
 };
 use query::{Answer, Engine, Point};
 use std::cell::{Cell, RefCell};
@@ -124,6 +125,24 @@ impl SeriesSet for Selected {
             into.values.push(*value);
         }
         Ok(())
+    }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
     }
 }
 

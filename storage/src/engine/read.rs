@@ -6,7 +6,7 @@ use super::summarized::times_of;
 use crate::head::{Head, Snapshot};
 use crate::shard::{State, fold_head};
 use crate::{block, merge, postings};
-use model::downsample::{DAY_MS, Resolution, Summary};
+use model::downsample::{DAY_MS, Resolution, Summary, Tiers};
 use model::fragment::Division;
 use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Reservation,
@@ -241,6 +241,11 @@ impl SeriesSet for Set {
 
     fn warnings(&self) -> &[Warning] {
         &self.warnings
+    }
+
+    /// The tiers are a setting of the namespace, which [`model::downsample::Downsampled`] adds.
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
     }
 }
 

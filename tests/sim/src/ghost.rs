@@ -455,4 +455,8 @@ impl Replica for Ghosted {
     fn is_read_only(&self) -> bool {
         self.engine.is_read_only()
     }
+
+    fn ledger(&self) -> model::Ledger {
+        Replica::ledger(&*self.engine)
+    }
 }

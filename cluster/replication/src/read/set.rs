@@ -3,7 +3,7 @@
 use super::answer::Packed;
 use super::packed::{ROWS_MAX, Unpacker};
 use crate::rows;
-use model::downsample::{Resolution, Summary};
+use model::downsample::{Resolution, Summary, Tiers};
 use model::{
     Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange,
     Warning, merge,
@@ -188,5 +188,10 @@ impl SeriesSet for Set {
 
     fn warnings(&self) -> &[Warning] {
         &self.warnings
+    }
+
+    /// The tiers are a setting of the namespace, which [`model::downsample::Downsampled`] adds.
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
     }
 }

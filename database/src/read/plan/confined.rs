@@ -10,7 +10,7 @@ use model::rollup::{self, Replacement, Rollup};
 use model::time::without;
 use model::{
     Account, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
-    SeriesId, SeriesSet, Source, TimeRange, Timestamp, Warning,
+    SeriesAdapter, SeriesSet, Source, TimeRange, Timestamp, WrappedSet,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -165,7 +165,7 @@ impl Confined {
         if self.namespace == DEFAULT && self.expired.clip_for_all(TimeRange::ALL) == TimeRange::ALL {
             return set;
         }
-        Box::new(ConfinedSet { set, expired: self.expired.clone() })
+        Box::new(WrappedSet::new(set, Visible { expired: self.expired.clone() }))
     }
 }
 
@@ -282,63 +282,54 @@ impl Source for Confined {
     }
 }
 
-struct ConfinedSet {
-    set: Box<dyn SeriesSet>,
+/// Hides the namespace's label and the expired samples of each series.
+struct Visible {
     expired: Expired,
 }
 
-impl ConfinedSet {
-    fn clip(&self, index: usize, range: TimeRange) -> TimeRange {
+impl Visible {
+    fn clip(&self, set: &dyn SeriesSet, index: usize, range: TimeRange) -> TimeRange {
         // Most reads are of recent samples, which need no look at the labels.
         match self.expired.clip_for_all(range) == self.expired.clip(range) {
             true => self.expired.clip(range),
-            false => self.expired.clip_for(&self.labels(index), range),
+            false => self.expired.clip_for(&self.labels(set, index), range),
         }
     }
 }
 
-impl SeriesSet for ConfinedSet {
-    fn len(&self) -> usize {
-        self.set.len()
+impl SeriesAdapter for Visible {
+    fn labels(&self, set: &dyn SeriesSet, index: usize) -> Labels {
+        namespace::strip(set.labels(index))
     }
 
-    fn id(&self, index: usize) -> SeriesId {
-        self.set.id(index)
-    }
-
-    fn labels(&self, index: usize) -> Labels {
-        namespace::strip(self.set.labels(index))
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        let range = self.clip(index, range);
+    fn read(
+        &self,
+        set: &dyn SeriesSet,
+        index: usize,
+        range: TimeRange,
+        into: &mut Samples,
+    ) -> Result<(), Error> {
+        let range = self.clip(set, index, range);
         if range.min > range.max {
             into.clear();
             return Ok(());
         }
-        self.set.read(index, range, into)
-    }
-
-    fn tiers(&self, index: usize) -> Option<&Tiers> {
-        self.set.tiers(index)
+        set.read(index, range, into)
     }
 
     fn read_summaries(
         &self,
+        set: &dyn SeriesSet,
         index: usize,
         resolution: Resolution,
         range: TimeRange,
         into: &mut Vec<Summary>,
     ) -> Result<(), Error> {
-        let mut kept = self.clip(index, range);
+        let mut kept = self.clip(set, index, range);
         if kept.min > range.min {
             // Skip the interval whose first samples have expired.
             kept.min.0 = resolution.align(TimeRange::new(kept.min.0 - 1, kept.min.0 - 1)).max.0 + 1;
         }
-        if kept.min > kept.max { Ok(()) } else { self.set.read_summaries(index, resolution, kept, into) }
-    }
-
-    fn warnings(&self) -> &[Warning] {
-        self.set.warnings()
+        if kept.min > kept.max { Ok(()) } else { set.read_summaries(index, resolution, kept, into) }
     }
 }

@@ -2,12 +2,11 @@
 
 use super::prefetched::metric;
 use model::dedup::{thin, widen};
-use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::rollup::{self, Replacement};
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange, Warning,
+    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesAdapter,
+    SeriesSet, Source, TimeRange, WrappedSet,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +17,8 @@ struct Deduplicated {
     exempt: Option<Arc<BTreeSet<String>>>,
 }
 
+/// Keeps one sample per interval. Summaries are already made from deduplicated samples.
 struct Thinned {
-    inner: Box<dyn SeriesSet>,
     interval_ms: i64,
 }
 
@@ -60,7 +59,8 @@ impl Source for Deduplicated {
         let sets = self.inner.select_all(&selections.iter().map(wider).collect::<Vec<_>>())?;
         let wrap = |(inner, selection): (_, &Selection)| match self.is_exempt(selection) {
             true => inner,
-            false => Box::new(Thinned { inner, interval_ms: self.interval_ms }) as Box<dyn SeriesSet>,
+            false => Box::new(WrappedSet::new(inner, Thinned { interval_ms: self.interval_ms }))
+                as Box<dyn SeriesSet>,
         };
         Ok(sets.into_iter().zip(selections).map(wrap).collect())
     }
@@ -102,50 +102,27 @@ impl Source for Deduplicated {
     }
 }
 
-impl SeriesSet for Thinned {
-    fn len(&self) -> usize {
-        self.inner.len()
-    }
-
-    fn id(&self, index: usize) -> SeriesId {
-        self.inner.id(index)
-    }
-
-    fn labels(&self, index: usize) -> Labels {
-        self.inner.labels(index)
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        self.inner.read(index, widen(range, self.interval_ms), into)?;
+impl SeriesAdapter for Thinned {
+    fn read(
+        &self,
+        set: &dyn SeriesSet,
+        index: usize,
+        range: TimeRange,
+        into: &mut Samples,
+    ) -> Result<(), Error> {
+        set.read(index, widen(range, self.interval_ms), into)?;
         thin(into, self.interval_ms);
         into.restrict(range);
         Ok(())
-    }
-
-    fn tiers(&self, index: usize) -> Option<&Tiers> {
-        self.inner.tiers(index)
-    }
-
-    /// Summaries are made from deduplicated samples.
-    fn read_summaries(
-        &self,
-        index: usize,
-        resolution: Resolution,
-        range: TimeRange,
-        into: &mut Vec<Summary>,
-    ) -> Result<(), Error> {
-        self.inner.read_summaries(index, resolution, range, into)
-    }
-
-    fn warnings(&self) -> &[Warning] {
-        self.inner.warnings()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::downsample::{Resolution, Summary, Tiers};
     use model::value::is_stale;
+    use model::{SeriesId, Warning};
     use proptest::prelude::*;
 
     const STALE: i64 = -1;
@@ -173,11 +150,28 @@ mod tests {
             into.restrict(range);
             Ok(())
         }
+
+        fn tiers(&self, _: usize) -> Option<&Tiers> {
+            None
+        }
+
+        fn read_summaries(
+            &self,
+            _: usize,
+            _: Resolution,
+            _: TimeRange,
+            _: &mut Vec<Summary>,
+        ) -> Result<(), Error> {
+            Ok(())
+        }
+
+        fn warnings(&self) -> &[Warning] {
+            &[]
+        }
     }
 
     fn read(stored: &[(i64, i64)], from: i64, to: i64) -> Vec<(i64, i64)> {
-        let set =
-            Thinned { inner: Box::new(Set(stored.to_vec())) as Box<dyn SeriesSet>, interval_ms: 15_000 };
+        let set = WrappedSet::new(Box::new(Set(stored.to_vec())), Thinned { interval_ms: 15_000 });
         let mut samples = Samples::default();
         set.read(0, TimeRange::new(from * 1000, to * 1000), &mut samples).unwrap();
         assert!(samples.values.iter().map(|value| *value as i64).eq(samples.starts));

@@ -1,11 +1,10 @@
 //! A source with the series of several namespaces, which the label `__tenant_id__` tells apart, as in Mimir.
 
 use super::union;
-use model::downsample::{Resolution, Summary, Tiers};
 use model::rollup::Replacement;
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange, Warning,
+    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Selection, SeriesAdapter, SeriesSet,
+    Source, TimeRange, WrappedSet,
 };
 use std::sync::Arc;
 
@@ -65,7 +64,7 @@ impl Source for Federated {
         for (name, source) in &self.0 {
             if let Some(matchers) = untag(&selection.matchers, name) {
                 let set = source.select(&Selection { matchers, ..selection.clone() })?;
-                sets.push(Box::new(Tagged { set, namespace: name.clone() }));
+                sets.push(Box::new(WrappedSet::new(set, Tagged { namespace: name.clone() })));
             }
         }
         union(sets, selection.series_max)
@@ -129,43 +128,13 @@ impl Source for Federated {
     }
 }
 
+/// Adds the label [`TENANT`] to each series.
 struct Tagged {
-    set: Box<dyn SeriesSet>,
     namespace: String,
 }
 
-impl SeriesSet for Tagged {
-    fn len(&self) -> usize {
-        self.set.len()
-    }
-
-    fn id(&self, index: usize) -> SeriesId {
-        self.set.id(index)
-    }
-
-    fn labels(&self, index: usize) -> Labels {
-        tag(&self.set.labels(index), &self.namespace)
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        self.set.read(index, range, into)
-    }
-
-    fn tiers(&self, index: usize) -> Option<&Tiers> {
-        self.set.tiers(index)
-    }
-
-    fn read_summaries(
-        &self,
-        index: usize,
-        resolution: Resolution,
-        range: TimeRange,
-        into: &mut Vec<Summary>,
-    ) -> Result<(), Error> {
-        self.set.read_summaries(index, resolution, range, into)
-    }
-
-    fn warnings(&self) -> &[Warning] {
-        self.set.warnings()
+impl SeriesAdapter for Tagged {
+    fn labels(&self, set: &dyn SeriesSet, index: usize) -> Labels {
+        tag(&set.labels(index), &self.namespace)
     }
 }

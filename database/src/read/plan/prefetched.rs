@@ -4,8 +4,8 @@ use crate::resources::{Fetched, Prefetch};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::labels::METRIC_NAME;
 use model::{
-    Error, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange, namespace,
+    Error, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Selection, SeriesSet, Source, WrappedSet,
+    namespace,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl Prefetched {
     }
 
     /// Returns the series of `selection` if the shared read has them. If that fails, each query reads for itself.
-    fn find(&self, Selection { matchers, range, shards, .. }: &Selection) -> Option<Subset> {
+    fn find(&self, Selection { matchers, range, shards, .. }: &Selection) -> Option<WrappedSet> {
         let is_within = shards.is_none() && self.prefetch.range.hull(*range) == self.prefetch.range;
         let name = metric(matchers).filter(|_| is_within)?;
         let selectors = std::mem::take(&mut *self.prefetch.selectors.lock());
@@ -92,8 +92,8 @@ impl Prefetched {
         })?;
         let matches =
             |labels: &Labels| matchers.iter().all(|one| one.matches(labels.get(&one.name).unwrap_or("")));
-        let series = fetched.series[name].iter().filter(|(_, labels)| matches(labels)).cloned().collect();
-        Some(Subset { set: fetched.set.clone(), series })
+        let matching = fetched.series[name].iter().filter(|(_, labels)| matches(labels));
+        Some(WrappedSet::subset(fetched.set.clone(), matching.map(|(index, _)| *index).collect()))
     }
 }
 
@@ -133,26 +133,69 @@ impl Source for Prefetched {
     }
 }
 
-/// Some series of a set, by their indexes in it.
-struct Subset {
-    set: Arc<dyn SeriesSet>,
-    series: Vec<(usize, Labels)>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::scan::tests::Set;
+    use model::{TimeRange, Warning};
 
-impl SeriesSet for Subset {
-    fn len(&self) -> usize {
-        self.series.len()
+    /// A source whose series `a` and `b` come with a warning.
+    struct Incomplete;
+
+    impl Source for Incomplete {
+        fn divide(&self, _: &Selection) -> Option<Division> {
+            Some(Division {
+                shards: 1,
+                parts: Vec::new(),
+                series_per_shard: 1,
+                series_min: 0,
+                is_delegated: false,
+            })
+        }
+
+        fn select(&self, _: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+            Ok(Box::new(Set("ab", vec![Warning::missing("a gap")])))
+        }
+
+        fn series(&self, _: &LabelQuery) -> Result<Limited<Labels>, Error> {
+            unreachable!()
+        }
+
+        fn label_names(&self, _: &LabelQuery) -> Result<Limited<String>, Error> {
+            unreachable!()
+        }
+
+        fn label_values(&self, _: &str, _: &LabelQuery) -> Result<Limited<String>, Error> {
+            unreachable!()
+        }
+
+        fn metadata(&self, _: Option<&str>) -> Result<Vec<Metadata>, Error> {
+            unreachable!()
+        }
     }
 
-    fn id(&self, index: usize) -> SeriesId {
-        self.set.id(self.series[index].0)
-    }
+    #[test]
+    fn every_selector_of_a_shared_read_gets_its_warnings() {
+        let selector = |name| vec![Matcher::equal(METRIC_NAME, name)];
+        let prefetch = Prefetch::new(vec![selector("a"), selector("b")], TimeRange::ALL, Default::default());
+        let source = Prefetched {
+            stored: Arc::new(Incomplete),
+            namespace: namespace::DEFAULT.to_owned(),
+            prefetch: Arc::new(prefetch),
+        };
 
-    fn labels(&self, index: usize) -> Labels {
-        self.series[index].1.clone()
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        self.set.read(self.series[index].0, range, into)
+        for name in ["a", "b"] {
+            let selection = Selection {
+                matchers: selector(name),
+                range: TimeRange::ALL,
+                series_max: 10,
+                shards: None,
+                account: Default::default(),
+            };
+            let set = source.select(&selection).unwrap();
+            assert_eq!(set.len(), 1);
+            assert_eq!(set.labels(0).metric_name(), Some(name));
+            assert_eq!(set.warnings(), [Warning::missing("a gap")]);
+        }
     }
 }

@@ -28,10 +28,9 @@ use super::select::{SERIES_KEY, has_metric_name};
 use super::{Evaluator, PlanNode, Series, Steps, fail};
 use crate::ast::Aggregate;
 use crate::engine::{Error, Options};
-use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, Fragment, Reply};
 use model::labels::{self, METRIC_NAME};
-use model::{Labels, Samples, SeriesId, SeriesSet, ShardSet, TimeRange};
+use model::{SeriesSet, ShardSet, WrappedSet};
 use plan::Plan;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -95,7 +94,7 @@ impl Evaluator<'_> {
                 {
                     return Ok(None);
                 }
-                Some(set) => subsets = Some(Subset::of_parts(&set, &division)),
+                Some(set) => subsets = Some(split_by_part(&set, &division)),
                 None if division.parts.len() == 1 => division.series_per_shard = usize::MAX,
                 None => {}
             }
@@ -274,55 +273,16 @@ fn add_metadata(partial: &mut Partial, metadata: &[u8]) {
     }
 }
 
-/// Some of the series of a set.
-struct Subset {
-    set: Arc<dyn SeriesSet>,
-    indexes: Vec<usize>,
-}
-
-impl Subset {
-    /// Splits a set into one subset for each part.
-    fn of_parts(set: &Arc<dyn SeriesSet>, division: &Division) -> Vec<Arc<dyn SeriesSet>> {
-        let mut part_of = vec![0; division.shards as usize];
-        for (index, part) in division.parts.iter().enumerate() {
-            part.shards.iter().for_each(|shard| part_of[usize::from(shard.0)] = index);
-        }
-        let mut parts = vec![Vec::new(); division.parts.len()];
-        for index in 0..set.len() {
-            parts[part_of[usize::from(set.id(index).shard(division.shards).0)]].push(index);
-        }
-        parts.into_iter().map(|indexes| Arc::new(Subset { set: set.clone(), indexes }) as _).collect()
-    }
-}
-
-impl SeriesSet for Subset {
-    fn len(&self) -> usize {
-        self.indexes.len()
+/// Splits a set into one subset for each part.
+fn split_by_part(set: &Arc<dyn SeriesSet>, division: &Division) -> Vec<Arc<dyn SeriesSet>> {
+    let mut part_of = vec![0; division.shards as usize];
+    for (index, part) in division.parts.iter().enumerate() {
+        part.shards.iter().for_each(|shard| part_of[usize::from(shard.0)] = index);
     }
 
-    fn id(&self, index: usize) -> SeriesId {
-        self.set.id(self.indexes[index])
+    let mut parts = vec![Vec::new(); division.parts.len()];
+    for index in 0..set.len() {
+        parts[part_of[usize::from(set.id(index).shard(division.shards).0)]].push(index);
     }
-
-    fn labels(&self, index: usize) -> Labels {
-        self.set.labels(self.indexes[index])
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), model::Error> {
-        self.set.read(self.indexes[index], range, into)
-    }
-
-    fn tiers(&self, index: usize) -> Option<&Tiers> {
-        self.set.tiers(self.indexes[index])
-    }
-
-    fn read_summaries(
-        &self,
-        index: usize,
-        resolution: Resolution,
-        range: TimeRange,
-        into: &mut Vec<Summary>,
-    ) -> Result<(), model::Error> {
-        self.set.read_summaries(self.indexes[index], resolution, range, into)
-    }
+    parts.into_iter().map(|indexes| Arc::new(WrappedSet::subset(set.clone(), indexes)) as _).collect()
 }

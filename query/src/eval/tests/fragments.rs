@@ -55,6 +55,24 @@ impl SeriesSet for Identified {
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), model::Error> {
         self.0.read(index, range, into)
     }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), model::Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
+    }
 }
 
 /// Implements the lookups of a [`Source`], which queries do not use.
@@ -518,6 +536,24 @@ impl SeriesSet for WideSet {
         into.timestamps.push(0);
         into.values.push(1.0);
         Ok(())
+    }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), model::Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
     }
 }
 

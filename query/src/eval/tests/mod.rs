@@ -11,9 +11,10 @@ mod rollups;
 
 use crate::parser::series;
 use crate::{Answer, Engine, Error, Options, Params, Point, Value};
+use model::downsample::{Resolution, Summary, Tiers};
 use model::{
     LabelQuery, Labels, Limited, Metadata, Samples, Selection, SeriesId, SeriesSet, Source, TimeRange,
-    Timestamp,
+    Timestamp, Warning,
 };
 use std::collections::BTreeMap;
 
@@ -104,6 +105,24 @@ impl SeriesSet for Memory {
         }
         into.histograms.extend(samples.histograms.iter().filter(|row| range.contains(row.0)).cloned());
         Ok(())
+    }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), model::Error> {
+        Ok(())
+    }
+
+    fn warnings(&self) -> &[Warning] {
+        &[]
     }
 }
 

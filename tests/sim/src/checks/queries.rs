@@ -2,6 +2,7 @@
 
 use crate::random::Random;
 use crate::values::SELECTORS;
+use model::downsample::{Resolution, Summary, Tiers};
 use model::{Error, Labels, Samples, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp, Warning};
 use query::{Engine, Options, Params, Point, Value};
 
@@ -145,5 +146,19 @@ impl SeriesSet for Rows {
 
     fn warnings(&self) -> &[Warning] {
         &self.warnings
+    }
+
+    fn tiers(&self, _: usize) -> Option<&Tiers> {
+        None
+    }
+
+    fn read_summaries(
+        &self,
+        _: usize,
+        _: Resolution,
+        _: TimeRange,
+        _: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        Ok(())
     }
 }
