@@ -262,7 +262,8 @@ fn count(calls: &mut HashMap<OsString, Vec<(Operation, u64)>>, operation: Operat
     }
 }
 
-fn error<T>(fault: Fault, op: &'static str, path: &Path) -> Result<T> {
+/// Returns the error with which the operating system reports `fault`.
+pub(crate) fn error<T>(fault: Fault, op: &'static str, path: &Path) -> Result<T> {
     let code = match fault {
         Fault::Enospc | Fault::Short => libc::ENOSPC,
         Fault::Emfile => libc::EMFILE,

@@ -203,6 +203,11 @@ impl Journal {
         point.pending.iter().map(line).collect()
     }
 
+    /// Returns the contents of the disk if all operations reach it.
+    pub(super) fn complete_image(&self) -> Image {
+        self.point(self.len()).image(Survivors::Everything)
+    }
+
     pub(super) fn durable_content(&self, node: NodeId) -> Content {
         let point = self.point(self.len());
         point.durable.file(node).map(|content| (**content).clone()).unwrap_or_default()
@@ -358,6 +363,11 @@ impl Point {
     }
 
     fn crash(&self, survivors: Survivors) -> CrashVfs {
+        CrashVfs::from_image(self.image(survivors))
+    }
+
+    /// Returns the contents of the disk after a crash at this point.
+    fn image(&self, survivors: Survivors) -> Image {
         let mut image = self.durable.clone();
         let survivals = self.survivals(survivors);
         let mut files: BTreeMap<NodeId, Vec<(&Op, Survival)>> = BTreeMap::new();
@@ -374,7 +384,7 @@ impl Point {
             settle(image.content(node), &ops);
         }
         image.sweep();
-        CrashVfs::from_image(image)
+        image
     }
 
     /// Returns the outcome of each pending operation.

@@ -38,6 +38,7 @@ mod journal;
 pub use journal::{Crash, Exploration, Journal, Survivors};
 
 use crate::Error;
+use crate::fault::{self, Fault};
 use crate::rng::Rng;
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use image::{Image, Link, Node, NodeId};
@@ -128,8 +129,7 @@ impl CrashVfs {
 
     /// Returns another disk with everything that was written to this one, without its bad sectors and locks.
     pub fn copy(&self) -> CrashVfs {
-        let journal = self.journal();
-        let mut image = journal.crash(journal.len(), Survivors::Everything).vfs.world.lock().live.clone();
+        let mut image = self.journal().complete_image();
         image.clear_bad_sectors();
         CrashVfs::from_image(image)
     }
@@ -399,8 +399,7 @@ impl File for CrashFile {
         let world = self.world.lock();
         let Some(content) = world.live.file(self.node) else { return Ok(0) };
         if content.bad_sectors.range(offset..offset.saturating_add(buf.len() as u64)).next().is_some() {
-            let source = io::Error::from_raw_os_error(libc::EIO);
-            return Err(Error::Io { op: "read", path: self.path.clone(), source });
+            return fault::error(Fault::Eio, "read", &self.path);
         }
         Ok(content.read(buf, offset))
     }
