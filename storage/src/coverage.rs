@@ -8,24 +8,20 @@
 //! older releases have none. Their coverage is inferred: series spread evenly, so many of them leave no shard empty.
 //! The inference misses a shard that the node has given away, but whose files it still has.
 
-use crate::directory::Directory;
-use crate::engine::damage::{DamageList, SNAPSHOT};
+use crate::directory::{BLOCK_SUFFIX, Directory, LOCK_FILE};
+use crate::engine::{DamageList, SNAPSHOT};
 use crate::{Identity, Result, block};
 use disk::{OpenMode, Vfs};
 use model::{Matcher, Shard, ShardSet};
 use std::cmp::Reverse;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 /// Maximum probability that the empty shards of a complete snapshot are taken for missing.
 const FALSE_ALARM: f64 = 1e-6;
 
-fn folder(dir: &Directory) -> PathBuf {
-    dir.path.join("blocks").join("covered")
-}
-
 pub(crate) fn write(dir: &Directory, shards: &ShardSet) -> Result<()> {
-    let folder = folder(dir);
+    let folder = dir.covered();
     dir.vfs.create_dir_all(&folder)?;
     for shard in shards.iter() {
         dir.vfs.open(&folder.join(shard.0.to_string()), OpenMode::Create)?;
@@ -37,7 +33,7 @@ pub(crate) fn write(dir: &Directory, shards: &ShardSet) -> Result<()> {
 /// and queries warn, and returns the warning.
 pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
     let dir = Directory { vfs, path: path.to_owned() };
-    let Some(_lock) = dir.vfs.lock(&path.join("lock"))? else {
+    let Some(_lock) = dir.vfs.lock(&path.join(LOCK_FILE))? else {
         return Err(dir.refusal("another process has it open; stop that process first"));
     };
     let shards = Identity::existing(&*dir.vfs, path)?.shards;
@@ -66,12 +62,12 @@ pub fn lacking(vfs: Arc<dyn Vfs>, path: &Path) -> Result<ShardSet> {
 /// Returns whether the snapshot in `path` records its shards. Otherwise [`lacking`] may return too few.
 pub fn is_recorded(vfs: Arc<dyn Vfs>, path: &Path) -> Result<bool> {
     let dir = Directory { vfs, path: path.to_owned() };
-    Ok(dir.vfs.exists(&folder(&dir))?)
+    Ok(dir.vfs.exists(&dir.covered())?)
 }
 
 fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
     let all = ShardSet::all(shards);
-    if let Some(files) = disk::if_exists(dir.vfs.list(&folder(dir)))? {
+    if let Some(files) = disk::if_exists(dir.vfs.list(&dir.covered()))? {
         let covered: ShardSet = files.iter().filter_map(|file| file.name.parse().ok().map(Shard)).collect();
         return Ok(all.iter().filter(|shard| !covered.contains(*shard)).collect());
     }
@@ -85,7 +81,7 @@ fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
             Ok((block.series_count() as usize).saturating_sub(block.select(&own)?.len()))
         };
         let mut blocks = dir.list(&dir.blocks(shard))?;
-        blocks.retain(|file| file.name.ends_with(".block"));
+        blocks.retain(|file| file.name.ends_with(BLOCK_SUFFIX));
         blocks.sort_unstable_by_key(|file| Reverse(file.len));
         // The engine reports a block that cannot be read.
         let found = blocks.iter().map(|file| count_series(&file.name).unwrap_or(1)).find(|count| *count > 0);

@@ -1,10 +1,45 @@
 //! The layout of a data directory, and the file operations that the engine's parts share.
+//!
+//! Every name that the engine gives a file or folder is here. [`disk::log`] names the segments of a log, and
+//! [`crate::block`] names the blocks and their partial copies.
 
 use crate::note::{self, Note};
 use crate::{Error, Result};
 use disk::{Entry, Vfs, if_exists};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The owner of the data, and its format.
+pub(crate) const IDENTITY_FILE: &str = "identity";
+/// The empty file whose lock excludes other processes.
+pub(crate) const LOCK_FILE: &str = "lock";
+/// The list of the files that the directory must have.
+pub(crate) const CONTENTS_FILE: &str = "contents";
+/// The list of known damage.
+pub(crate) const DAMAGE_FILE: &str = "damage";
+/// The state of series deletions.
+pub(crate) const DELETIONS_FILE: &str = "deletions";
+/// The cut-offs and size limits of the grace period.
+pub(crate) const RETENTION_FILE: &str = "retention";
+/// The progress of the scrub.
+pub(crate) const SCRUB_FILE: &str = "scrub";
+/// The days whose summaries are up to date.
+pub(crate) const SUMMARIZED_FILE: &str = "summarized";
+/// The log of exemplars.
+pub(crate) const EXEMPLARS_FOLDER: &str = "exemplars";
+/// The blocks that were taken out of use.
+pub(crate) const QUARANTINE_FOLDER: &str = "quarantine";
+const WAL_FOLDER: &str = "wal";
+const BLOCKS_FOLDER: &str = "blocks";
+/// The ending of a complete block.
+pub(crate) const BLOCK_SUFFIX: &str = ".block";
+/// The ending of a file that is still being written.
+pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
+
+/// Returns the name of the second copy of a state file. See [`crate::mirror`].
+pub(crate) fn copy_of(name: &str) -> String {
+    format!("{name}.copy")
+}
 
 /// Turns the error of a full disk into `Ok(None)`.
 pub(crate) fn if_room<T>(result: Result<T>) -> Result<Option<T>> {
@@ -23,11 +58,16 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub fn wal(&self) -> PathBuf {
-        self.path.join("wal")
+        self.path.join(WAL_FOLDER)
     }
 
     pub fn blocks(&self, shard: model::Shard) -> PathBuf {
-        self.path.join("blocks").join("default").join(shard.0.to_string())
+        self.path.join(BLOCKS_FOLDER).join("default").join(shard.0.to_string())
+    }
+
+    /// Returns the folder with an empty file for each shard that a snapshot covers.
+    pub fn covered(&self) -> PathBuf {
+        self.path.join(BLOCKS_FOLDER).join("covered")
     }
 
     /// Lists a directory, treating a missing one as empty.

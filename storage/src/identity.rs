@@ -15,6 +15,7 @@
 //! or if it has another format version.
 //! The file is fsynced and renamed into place before any data is written.
 
+use crate::directory::IDENTITY_FILE;
 use crate::{Error, Result, mirror, note};
 use disk::Vfs;
 use model::SeriesKey;
@@ -23,7 +24,6 @@ use std::path::Path;
 /// Format version of the whole data directory.
 pub const FORMAT: u32 = 1;
 
-pub(crate) const FILE: &str = "identity";
 const TITLE: &str = "sarsen data directory";
 
 /// The owner of a data directory.
@@ -150,12 +150,12 @@ fn refused(dir: &Path, why: String) -> Error {
 
 /// Reads the identity of `dir` without locking it. Returns `None` if there is none, and an error if it is corrupt.
 pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
-    let path = dir.join(FILE);
+    let path = dir.join(IDENTITY_FILE);
     // The copy alone is no proof that the directory has an owner: it may be left over from an interrupted wipe.
     if !vfs.exists(&path)? {
         return Ok(None);
     }
-    let text = mirror::read(vfs, dir, FILE)?.valid().unwrap_or_default();
+    let text = mirror::read(vfs, dir, IDENTITY_FILE)?.valid().unwrap_or_default();
     Identity::parse(&text).map(Some).map_err(|why| {
         refused(
             dir,
@@ -168,7 +168,7 @@ pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
 }
 
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, identity: &Identity) -> Result<()> {
-    Ok(disk::replace_file(vfs, dir, FILE, identity.render().as_bytes())?)
+    Ok(disk::replace_file(vfs, dir, IDENTITY_FILE, identity.render().as_bytes())?)
 }
 
 #[cfg(test)]

@@ -9,14 +9,10 @@
 //! crash before the change.
 
 use crate::Result;
-use crate::directory::{Directory, if_room};
+use crate::directory::{Directory, copy_of, if_room};
 use crate::note::{self, Note};
 use disk::Vfs;
 use std::path::Path;
-
-fn copy_of(name: &str) -> String {
-    format!("{name}.copy")
-}
 
 /// Returns the text of the state file `name`, or else that of its copy. It is missing only if both are.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str) -> Result<Note<String>> {

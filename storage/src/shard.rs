@@ -8,8 +8,7 @@
 //! for a fixed number of them. `docs/decisions/0020-compact-log.md` lists the exceptions.
 
 use crate::block;
-use crate::engine::additions::Additions;
-use crate::engine::{Counted, Digests, Summarized};
+use crate::engine::{Additions, Counted, Digests, Summarized};
 use crate::head::{Head, Leftover};
 use disk::log::{Log, Position};
 use model::{Lane, TimeRange};

@@ -1,8 +1,9 @@
 //! The write path: the engine's implementation of [`Sink`].
 
-use super::admission::Verdict;
-use super::budget::Level;
-use super::{Durability, Engine, flush};
+use super::blocks::flush;
+use super::limits::admission::Verdict;
+use super::limits::budget::Level;
+use super::{Durability, Engine};
 use crate::critical::Critical;
 use crate::head::{Outcome, Tick};
 use crate::shard::State;

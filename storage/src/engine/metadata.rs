@@ -3,7 +3,7 @@
 //! Invariant: a change is logged under the lock, so the WAL has the changes in the order in which they were applied.
 
 use super::Engine;
-use super::budget::Budget;
+use super::limits::budget::Budget;
 use crate::wal::{self, Wal};
 use disk::log::Log;
 use model::{Error, Metadata, Reservation, Share, namespace};

@@ -7,8 +7,9 @@
 //!
 //! The identity is written last. Data without an identity is refused, so a partial snapshot cannot be used.
 
-use super::flush::Maintained;
-use super::{Engine, contents};
+use super::Engine;
+use super::blocks::flush::Maintained;
+use super::damage::contents;
 use crate::directory::Directory;
 use crate::{Result, coverage, identity};
 use disk::log::{self, Log};

@@ -3,7 +3,7 @@
 //! A node has the metadata of all families but only the series of its shards, so it cannot know which families a
 //! deletion emptied. It removes each family that the deletion's name matchers admit and that has no local series left.
 
-use super::hiding;
+use super::apply::hiding;
 use crate::engine::Engine;
 use crate::head::Head;
 use crate::{Result, block};

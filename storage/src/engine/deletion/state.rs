@@ -6,9 +6,10 @@
 //!
 //! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
-use crate::directory::Directory;
-use crate::engine::damage::Finding;
-use crate::engine::{Engine, Options, PastDeletions, contents};
+use crate::directory::{CONTENTS_FILE, DELETIONS_FILE, Directory};
+use crate::engine::damage::contents;
+use crate::engine::damage::list::Finding;
+use crate::engine::{Engine, Options, PastDeletions};
 use crate::note::Note;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
@@ -18,7 +19,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::sync::Arc;
 
-pub(in crate::engine) const FILE: &str = "deletions";
 /// Stands for the segment of a deletion that has no WAL record. It is after all real segments.
 pub(in crate::engine) const UNLOGGED: SegmentNumber = SegmentNumber(u64::MAX);
 
@@ -95,14 +95,14 @@ impl DeletionState {
         let is_required = list.is_some_and(|list| list.has_deletions)
             || options.past_deletions == PastDeletions::Applied
                 && blocks.iter().any(|blocks| !blocks.is_empty());
-        let mut state = match dir.read_mirrored(FILE, DeletionState::parse)? {
+        let mut state = match dir.read_mirrored(DELETIONS_FILE, DeletionState::parse)? {
             Note::Valid(state) => state,
             Note::Missing if !is_required => DeletionState::default(),
-            _ if options.is_replicated || dir.has(contents::FILE)? => return Err(unknown(dir, options)),
+            _ if options.is_replicated || dir.has(CONTENTS_FILE)? => return Err(unknown(dir, options)),
             _ => {
                 // The cluster reapplies the deletions that it still knows about.
                 let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again, and then run `sarsen cluster accept-gaps`";
-                lost.push(Finding::anywhere(FILE.to_owned(), what.to_owned()));
+                lost.push(Finding::anywhere(DELETIONS_FILE.to_owned(), what.to_owned()));
                 DeletionState::default()
             }
         };
@@ -239,7 +239,7 @@ impl DeletionState {
     }
 
     pub fn write(&self, dir: &Directory) -> Result<()> {
-        dir.write_mirrored(FILE, &self.render())
+        dir.write_mirrored(DELETIONS_FILE, &self.render())
     }
 }
 
@@ -254,7 +254,7 @@ fn unknown(dir: &Directory, options: &Options) -> crate::Error {
     let what = format!(
         "the file and its copy are damaged or missing, so it is unknown which stored samples were deleted. {fix}"
     );
-    crate::Error::Corrupt { path: dir.path.join(FILE), offset: 0, what }
+    crate::Error::Corrupt { path: dir.path.join(DELETIONS_FILE), offset: 0, what }
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 //! that an explosion does not displace other series.
 
 use crate::engine::Engine;
-use crate::engine::admission::metric_of;
-use crate::engine::budget::Level;
+use crate::engine::limits::admission::metric_of;
+use crate::engine::limits::budget::Level;
 use crate::shard::{ShardStore, State};
 use crate::{Result, block, head};
 use model::{Samples, TimeRange, value};

@@ -1,14 +1,17 @@
 //! Finds out at a start which data the directory has lost, and records that in its damage list.
 
 use super::start::{ReplayedLog, ShardBlocks};
-use crate::directory::{Directory, if_room};
+use crate::directory::{
+    BLOCK_SUFFIX, CONTENTS_FILE, DAMAGE_FILE, DELETIONS_FILE, Directory, IDENTITY_FILE, TEMPORARY_SUFFIX,
+    if_room,
+};
 use crate::engine::Options;
-use crate::engine::contents::{self, List};
-use crate::engine::damage::{self, DamageList, Finding};
-use crate::engine::deletion::{self, DeletionState};
-use crate::engine::retention::Retention;
+use crate::engine::damage::contents::{self, List};
+use crate::engine::damage::list::{self, DamageList, Finding};
+use crate::engine::deletion::DeletionState;
+use crate::engine::retention::history::Retention;
 use crate::note::Note;
-use crate::{Error, Result, block, identity};
+use crate::{Error, Result, block};
 use model::Shard;
 use planted::plant;
 use std::path::PathBuf;
@@ -32,7 +35,7 @@ pub(super) struct Audit {
 impl Audit {
     pub fn open(dir: &Directory, options: &Options, is_read_only: bool) -> Result<Audit> {
         // A replica need not lose anything, so it takes the copy of a removed manifest to find out what to repair.
-        let has_manifest = dir.has(contents::FILE)?;
+        let has_manifest = dir.has(CONTENTS_FILE)?;
         let manifest = if has_manifest || options.is_replicated { List::open(dir)? } else { Note::Missing };
 
         let mut damage = DamageList::open(dir)?;
@@ -56,9 +59,9 @@ impl Audit {
         let folder = self.dir.blocks(shard);
         let mut blocks = Vec::new();
         for entry in self.dir.list(&folder)? {
-            if entry.name.ends_with(".block") {
+            if entry.name.ends_with(BLOCK_SUFFIX) {
                 blocks.extend(self.open_block(files, shard, &entry.name)?.map(Arc::new));
-            } else if entry.name.ends_with(".tmp") && !self.is_read_only {
+            } else if entry.name.ends_with(TEMPORARY_SUFFIX) && !self.is_read_only {
                 self.dir.vfs.remove(&folder.join(&entry.name))?;
             }
         }
@@ -76,7 +79,7 @@ impl Audit {
         match block::Reader::open(files, &path) {
             Ok(reader) => {
                 // A block in the damage list is either waiting for quarantine or was restored by the operator.
-                let source = damage::block_source(shard, name);
+                let source = list::block_source(shard, name);
                 if self.damage.has_entry(&source) && reader.verify_bytes().is_ok() {
                     self.damage.remove(&source);
                 }
@@ -221,8 +224,8 @@ impl Audit {
         }
 
         let mut damaged_copies = Vec::new();
-        let manifest = self.has_manifest.then_some(contents::FILE);
-        for name in [identity::FILE, deletion::FILE, damage::FILE].into_iter().chain(manifest) {
+        let manifest = self.has_manifest.then_some(CONTENTS_FILE);
+        for name in [IDENTITY_FILE, DELETIONS_FILE, DAMAGE_FILE].into_iter().chain(manifest) {
             damaged_copies.extend(self.dir.restore_mirrored(name)?);
         }
 

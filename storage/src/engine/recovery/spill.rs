@@ -9,7 +9,7 @@
 //! Invariant: a block has no deleted samples, because the deletions later in the log are applied before it is written.
 
 use super::replay::{Replay, Setup};
-use crate::engine::blocks::{BlockStore, Disposal};
+use crate::engine::blocks::store::{BlockStore, Disposal};
 use crate::engine::deletion::DeletionState;
 use crate::head::{Flushing, Head};
 use crate::shard::{Change, ShardStore};

@@ -1,0 +1,7 @@
+//! The read path: [`select`] returns series and their samples, and [`lookup`] labels. [`selection`] and [`lru`] cache
+//! their results.
+
+pub(super) mod lookup;
+pub(super) mod lru;
+pub(super) mod select;
+pub(super) mod selection;
