@@ -56,13 +56,8 @@ impl Controller {
             return self.autopilot.sickness.clear();
         };
         self.autopilot.sickness.retain(|id, _| view.nodes.contains_key(id));
-        for (id, peer) in &view.nodes {
-            // A node that can only call may never learn who leads. It then sends no heartbeats, but others hear it.
-            let can_only_call = peer.has(Problem::Unreachable)
-                && self.detector.sighting(self.now_ms, *id).health == Health::Down
-                && self.detector.seen_by(self.now_ms, *id).is_some();
-            let is_sick = view.is_sick(*id) || can_only_call;
-            self.autopilot.sickness.entry(*id).or_default().tick(is_sick, &self.options.loss);
+        for id in view.nodes.keys() {
+            self.autopilot.sickness.entry(*id).or_default().tick(view.is_sick(*id), &self.options.loss);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The failure detector, which combines heartbeats to the leader with each node's own observations.
 
 use super::event::{NodeReport, TICK_MS};
-use crate::event::{ASK_AFTER_TICKS, DOWN_MS, SILENT_TICKS, SUSPECT_MS};
+use crate::event::{ASK_AFTER_TICKS, DOWN_MS, HEARTBEAT_MS, SILENT_TICKS, SUSPECT_MS};
 use cluster_core::health;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
@@ -44,6 +44,15 @@ pub struct HealthEntry {
     /// The node's last heartbeat.
     pub beat: Heartbeat,
     pub heard: Heard,
+}
+
+impl HealthEntry {
+    /// Returns whether a peer has heard from the node since its heartbeats ceased.
+    pub(super) fn is_still_heard(&self) -> bool {
+        // A dead node counts as heard for a while: it dies up to a heartbeat after its last one, a peer lists it for
+        // `DOWN_MS`, that list is used for `SUSPECT_MS`, and the count lasts another heartbeat.
+        self.heard.by > 0 && self.age_ms > DOWN_MS + SUSPECT_MS + 2 * HEARTBEAT_MS
+    }
 }
 
 /// The number of peers that have recently heard from a node. Only the leader and nodes that are up count as peers.

@@ -2,6 +2,7 @@
 
 use super::controller::Controller;
 use super::event::{Effect, NodeReport};
+use super::health::HealthEntry;
 use cluster_core::health::{self, Observation, Problem};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::Report;
@@ -70,6 +71,7 @@ impl Controller {
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
             peer.health == self.shown(*id)
+                && peer.is_still_heard == self.is_still_heard(*id)
                 && self.told_problems(*id).all(|(problem, applies)| peer.has(problem) == applies)
                 && (!peer.has(Problem::Stopping) || self.is_heard(*id))
         };
@@ -123,6 +125,15 @@ impl Controller {
         node == self.file.node || !self.detector.is_silent(node)
     }
 
+    /// See [`Peer::is_still_heard`].
+    fn is_still_heard(&self, node: NodeId) -> bool {
+        if self.leads() {
+            return node != self.file.node && self.detector.sighting(self.now_ms, node).is_still_heard();
+        }
+        // Without a leader, the last health table is never replaced.
+        self.detector.told_of(node).is_some_and(HealthEntry::is_still_heard) && self.leader().1.is_some()
+    }
+
     /// Returns the report in the reply to the last probe of a node.
     pub(super) fn probed(&self, node: NodeId) -> Option<&Report> {
         self.detector.evidence(node)?.report()
@@ -167,6 +178,7 @@ impl Controller {
                 state: node.state,
                 is_standby: node.profile.standby,
                 health: self.shown(id),
+                is_still_heard: self.is_still_heard(id),
                 verdict,
                 is_open: self.probed(id).map(|report| report.is_open),
                 reserve_bytes: self

@@ -469,6 +469,7 @@ mod tests {
             state: NodeState::Up,
             is_standby: false,
             health: if down.contains(&id) { Health::Down } else { Health::Up },
+            is_still_heard: false,
             verdict: Default::default(),
             is_open: None,
             reserve_bytes: 0,

@@ -71,6 +71,9 @@ pub struct Peer {
     pub is_standby: bool,
     /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
     pub health: Health,
+    /// Whether any node still hears it, although the leader has long received no heartbeat from it. A node that can only
+    /// call may never learn who leads.
+    pub is_still_heard: bool,
     pub verdict: Verdict,
     /// Whether the node's HTTP API serves clients without credentials, if known.
     pub is_open: Option<bool>,
@@ -103,8 +106,10 @@ impl Peer {
 
     /// Returns the most severe [sickness](Problem::is_sickness) of the node. A dead node is merely unreachable.
     pub fn sickness(&self) -> Option<Problem> {
-        let is_dead = |problem: &Problem| *problem == Problem::Unreachable && self.health != Health::Up;
-        self.problems().find(|problem| problem.is_sickness() && !is_dead(problem))
+        // The health of a node that can only call drops with each failed attempt to reach it, so it proves no death.
+        let is_alive = self.health == Health::Up || self.is_still_heard;
+        self.problems()
+            .find(|problem| problem.is_sickness() && (is_alive || *problem != Problem::Unreachable))
     }
 }
 
@@ -209,6 +214,7 @@ impl View {
             state: node.state,
             is_standby: false,
             health: Health::Up,
+            is_still_heard: false,
             verdict: Verdict::default(),
             is_open: None,
             reserve_bytes: 0,
@@ -440,4 +446,38 @@ pub static WIPE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// Returns whether `deletion` is the [`WIPE`].
 pub fn is_wipe(deletion: &Deletion) -> bool {
     deletion.encode() == *WIPE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unreachable(health: Health, is_still_heard: bool) -> Peer {
+        Peer {
+            address: String::new(),
+            http_address: String::new(),
+            zone: Domain::default(),
+            capacity: 1,
+            state: NodeState::Up,
+            is_standby: false,
+            health,
+            is_still_heard,
+            verdict: Verdict { problems: [Problem::Unreachable].into(), ..Verdict::default() },
+            is_open: None,
+            reserve_bytes: 0,
+            starts: 1,
+        }
+    }
+
+    #[test]
+    fn unreachable_node_is_sick_only_while_it_shows_signs_of_life() {
+        assert_eq!(unreachable(Health::Up, false).sickness(), Some(Problem::Unreachable));
+        for health in [Health::Suspect, Health::Down] {
+            assert_eq!(unreachable(health, true).sickness(), Some(Problem::Unreachable));
+            assert_eq!(unreachable(health, false).sickness(), None);
+        }
+
+        let cut_from_leader = Peer { verdict: Verdict::default(), ..unreachable(Health::Down, true) };
+        assert_eq!(cut_from_leader.sickness(), None);
+    }
 }

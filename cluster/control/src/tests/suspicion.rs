@@ -72,3 +72,28 @@ fn all_learn_who_takes_no_writes_and_whose_samples_are_damaged() {
     network.step(3, Event::Report(report));
     network.until("all know that it is over", |network| shown(network) == [(false, false); 3]);
 }
+
+/// Returns for each other node whether its view says that node `n` is still heard.
+fn still_heard(network: &Network, n: u16) -> Vec<bool> {
+    let id = network.at(n).me();
+    (1..=3)
+        .filter(|other| *other != n)
+        .map(|other| network.view(other).unwrap().nodes[&id].is_still_heard)
+        .collect()
+}
+
+#[test]
+fn node_without_heartbeats_is_still_heard_only_if_a_peer_hears_it() {
+    let (mut network, frozen) = frozen(41, |network| (1..=3).find(|n| !network.at(*n).leads()).unwrap());
+    for _ in 0..300 {
+        network.run(100);
+        assert_eq!(still_heard(&network, frozen), [false; 2], "after {} ms", network.now);
+    }
+
+    let leader = network.leader().unwrap();
+    network.cut = [(frozen, leader), (leader, frozen)].into();
+    network.until("both know that it lives", |network| still_heard(network, frozen) == [true; 2]);
+
+    network.cut.clear();
+    network.until("its heartbeats arrive", |network| still_heard(network, frozen) == [false; 2]);
+}

@@ -272,10 +272,18 @@ impl Repair {
         self.filled.get(&shard) == Some(&copying.since) || self.view.as_deref().is_some_and(stays)
     }
 
+    /// Returns whether a pull makes up for damage or an absence. Others also find the rows of a backfill that are in
+    /// flight, which is no reason to avoid this node.
+    fn catches_up(&self, pull: &Pull) -> bool {
+        pull.cause.rank() == Rank::Damage
+            || pull.tally.missing_periods > 0
+            || self.pairs.get(&(pull.shard, pull.peer)).is_some_and(|pair| !pair.is_caught_up)
+    }
+
     /// Runs after every event: starts new pulls, and reports changes to the set of complete copies.
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
-        self.progress.is_catching_up &= self.running.values().any(|running| running.pull.is_catch_up);
+        self.progress.is_catching_up &= self.running.values().any(|running| self.catches_up(&running.pull));
         let Some(view) = &self.view else { return };
         let is_complete = |shard: Shard, copying: &Copying| {
             plant!(TrustFiles if self.is_filled(shard, copying), return true);
@@ -504,7 +512,7 @@ impl Repair {
             }
             Next::Fetch(range) => {
                 let token = self.next_token();
-                pull.is_catch_up = true;
+                pull.tally.missing_periods += 1;
                 self.progress.is_catching_up = true;
                 let unflushed =
                     range.intersection(TimeRange::new(now.wall.0.saturating_sub(UNFLUSHED_MS), now.wall.0));
@@ -581,7 +589,7 @@ impl Repair {
         }
         if let Some(mut pull) = self.take_local(token) {
             self.progress.is_catching_up |=
-                pull.is_catch_up && matches!(done, Done::Applied { appended: 1.., .. });
+                self.catches_up(&pull) && matches!(done, Done::Applied { appended: 1.., .. });
             let next = pull.done(done, &mut self.pulled);
             self.proceed(now, pull, next, effects);
         }
@@ -938,8 +946,6 @@ impl Repair {
         let settled = if cause.rank() == Rank::Copy { i64::MIN } else { settled };
         let mut pull = Pull::new(shard, peer, cause, ranges, settled, now.ms);
         pull.has_sums = self.upgraded.contains(&peer);
-        pull.is_catch_up = pull.cause.rank() == Rank::Damage
-            || self.pairs.get(&(shard, peer)).is_some_and(|pair| !pair.is_caught_up);
         let next = pull.onward();
         Some((pull, next))
     }

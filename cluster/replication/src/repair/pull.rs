@@ -77,7 +77,7 @@ pub(super) enum Fault {
     Own(String),
 }
 
-/// The counters of one pull, which are added to [`super::Progress`].
+/// The counters of one pull. Most are added to [`super::Progress`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub compared: u64,
@@ -85,6 +85,8 @@ pub(super) struct Tally {
     pub rows: u64,
     pub appended: u64,
     pub bytes: u64,
+    /// Number of periods that were fetched as files, because the local copy had nothing in them.
+    pub missing_periods: u64,
 }
 
 /// Cache of the peers' digests for windows already pulled. A window is skipped while its digest is unchanged.
@@ -171,8 +173,6 @@ pub(super) struct Pull {
     pub settled: i64,
     /// Whether the peer supports [`cluster_core::Feature::RepairSums`].
     pub has_sums: bool,
-    /// Whether the pull makes up for an absence or for damage. Others also find the rows of a backfill that are in flight.
-    pub is_catch_up: bool,
     outline: Outline,
     leaves: VecDeque<Leaf>,
     state: State,
@@ -222,7 +222,6 @@ impl Pull {
             barren: 0,
             settled,
             has_sums: false,
-            is_catch_up: false,
             outline,
             leaves: VecDeque::new(),
             state: State::Idle,
