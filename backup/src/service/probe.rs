@@ -5,7 +5,6 @@ use crate::repository::{Lock, Mode, Repository};
 use crate::{Error, Result, lineage, location};
 use api::Presence;
 use cluster_node::Subject;
-use futures_util::future::join_all;
 use prost::Message;
 use std::path::{Path, PathBuf};
 
@@ -69,20 +68,14 @@ impl Service {
 
     /// Returns the address of each other node, and its answer.
     fn ask_others(&self, location: &str) -> Result<Vec<(String, Option<Probe>)>> {
-        let view = &self.parts.cluster.view();
-        let ask = |node| async move {
-            let answer = match view.answers(node) {
-                true => {
-                    self.parts
-                        .cluster
-                        .ask_about(Subject::Backups, node, location.as_bytes(), TIMEOUT_MS)
-                        .await
-                }
-                false => None,
-            };
+        let cluster = &self.parts.cluster;
+        let view = cluster.view();
+        let answers =
+            self.control().wait(cluster.ask_peers(Subject::Backups, location.as_bytes(), TIMEOUT_MS))?;
+        let probes = answers.into_iter().map(|(node, answer)| {
             (view.address_of(node).to_string(), answer.and_then(|answer| Probe::decode(answer).ok()))
-        };
-        self.control().wait(join_all(view.nodes.keys().copied().filter(|node| *node != view.me).map(ask)))
+        });
+        Ok(probes.collect())
     }
 
     /// Creates the repository at a location if necessary. Returns the location, and warnings.

@@ -3,11 +3,13 @@
 //! They are `Describe` frames that begin with [`MARK`] and their subject. An older release cannot decode one, and answers as to a probe.
 
 use super::performer::{PeerRequest, Thread};
+use super::race::Race;
 use super::shared::Shared;
 use super::{Node, Respond};
 use bytes::Bytes;
 use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Begins a question and its answer. It is neither a valid count of metadata nor a plausible time.
@@ -48,6 +50,44 @@ impl Node {
         timeout_ms: u64,
     ) -> Option<Bytes> {
         self.shared.ask_about(subject, to, question, timeout_ms).await
+    }
+
+    /// Sends each peer its question, all at once. Returns the answers that [`Node::ask_about`] would.
+    pub async fn ask_each(
+        &self,
+        subject: Subject,
+        questions: Vec<(NodeId, Vec<u8>)>,
+        timeout_ms: u64,
+    ) -> BTreeMap<NodeId, Bytes> {
+        let mut pending = Race::default();
+        for (to, question) in questions {
+            let shared = self.shared.clone();
+            pending
+                .push(async move { Some((to, shared.ask_about(subject, to, &question, timeout_ms).await?)) });
+        }
+
+        let mut answers = BTreeMap::new();
+        while let Some(answer) = pending.next().await {
+            answers.extend(answer);
+        }
+        answers
+    }
+
+    /// Sends one question to all peers, and returns an entry for each. It does not wait for a peer that is known not to
+    /// answer.
+    pub async fn ask_peers(
+        &self,
+        subject: Subject,
+        question: &[u8],
+        timeout_ms: u64,
+    ) -> BTreeMap<NodeId, Option<Bytes>> {
+        let view = self.view();
+        let peers = Vec::from_iter(view.nodes.keys().copied().filter(|node| *node != view.me));
+        let asked = peers.iter().filter(|node| view.answers(**node));
+        let questions = asked.map(|node| (*node, question.to_vec())).collect();
+
+        let mut answers = self.ask_each(subject, questions, timeout_ms).await;
+        peers.into_iter().map(|node| (node, answers.remove(&node))).collect()
     }
 }
 

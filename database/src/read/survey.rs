@@ -10,7 +10,6 @@ use cluster_core::quorum::{self, Consistency};
 use cluster_core::view::View;
 use cluster_node::Subject;
 use common::time::print_rfc3339;
-use futures_util::future::join_all;
 use model::{Deletion, Matcher, Replica, Shard, ShardSet, TimeRange, namespace};
 use prost::Message;
 use std::collections::BTreeMap;
@@ -200,19 +199,12 @@ impl Environment {
         question: &Question,
         timeout_ms: u64,
     ) -> BTreeMap<NodeId, Answer> {
-        let ask = async |node: NodeId| {
-            let answer = if node == self.cluster.me() {
-                let env = self.clone();
-                let question = question.clone();
-                self.blocking("removals", move || env.answer(&question)).await.ok()??
-            } else {
-                let bytes = question.encode_to_vec();
-                Answer::decode(self.cluster.ask_about(Subject::Removals, node, &bytes, timeout_ms).await?)
-                    .ok()?
-            };
-            Some((node, answer))
-        };
-        join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
+        let questions = nodes.into_iter().map(|node| (node, question.clone())).collect();
+        let env = self.clone();
+        self.ask_nodes("removals", Subject::Removals, questions, timeout_ms, move |question| {
+            env.answer(&question)
+        })
+        .await
     }
 
     /// Returns the nodes that are worth asking.

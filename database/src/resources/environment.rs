@@ -2,9 +2,13 @@
 
 use super::{Deadline, Resources, Settings};
 use crate::Error;
+use cluster_core::placement::NodeId;
 use cluster_node::performer::{Pending, Thread};
-use cluster_node::{Node, Task};
+use cluster_node::{Node, Subject, Task};
+use futures_util::future::join;
 use model::Clock;
+use prost::Message;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::Engine;
@@ -61,6 +65,34 @@ impl Environment {
         let supervisor = self.resources.supervisor.clone();
         let result = self.cluster.performer().run(Thread::Any, move || supervisor.catch(name, work)).await;
         result.ok().flatten().ok_or(Error::Panicked)
+    }
+
+    /// Sends each node its question, and returns the answers that arrive in time. `answer_own` answers this node's
+    /// question through [`Environment::blocking`], without a timeout.
+    pub(crate) async fn ask_nodes<Q, A>(
+        &self,
+        name: &'static str,
+        subject: Subject,
+        mut questions: BTreeMap<NodeId, Q>,
+        timeout_ms: u64,
+        answer_own: impl FnOnce(Q) -> Option<A> + Send + 'static,
+    ) -> BTreeMap<NodeId, A>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let me = self.cluster.me();
+        let own_question = questions.remove(&me);
+        let own = async {
+            let question = own_question?;
+            self.blocking(name, move || answer_own(question)).await.ok()?
+        };
+        let encoded =
+            questions.into_iter().map(|(node, question)| (node, question.encode_to_vec())).collect();
+        let (own, others) = join(own, self.cluster.ask_each(subject, encoded, timeout_ms)).await;
+
+        let decoded = others.into_iter().filter_map(|(node, answer)| Some((node, A::decode(answer).ok()?)));
+        decoded.chain(own.map(|answer| (me, answer))).collect()
     }
 
     /// Runs `work` on a blocking thread.

@@ -9,7 +9,6 @@ use crate::namespace::{Catalog, Counters, Namespace, Sending, Snapshot};
 use crate::resources::Environment;
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
-use futures_util::future::join_all;
 use model::{Replica, Shard, ShardSet};
 use prost::Message;
 use resources::fair;
@@ -188,30 +187,17 @@ impl Usage {
             Topic::Queries | Topic::Rhythms => QUERIES_TIMEOUT_MS,
             Topic::Namespaces | Topic::Metrics => MEASURE_TIMEOUT_MS,
         };
-        let asked = questions.into_iter().filter(|(node, _)| view.is_live(*node));
-        let asking: Vec<_> =
-            asked.map(|(node, question)| self.clone().ask(node, question, timeout_ms)).collect();
-        let answers: BTreeMap<NodeId, Answer> = join_all(asking).await.into_iter().flatten().collect();
+
+        questions.retain(|node, _| view.is_live(*node));
+        let usage = self.clone();
+        let answer_own = move |question| usage.answer(&question);
+        let answers = self.env.ask_nodes("usage", Subject::Usage, questions, timeout_ms, answer_own).await;
+
         let silent = view.nodes.keys().filter(|node| !answers.contains_key(node));
         let warning =
             |node: &NodeId| format!("the usage of the node at {} is missing", view.address_of(*node));
         let warnings = silent.map(warning).collect();
         (answers, warnings)
-    }
-
-    async fn ask(
-        self: Arc<Self>,
-        node: NodeId,
-        question: Question,
-        timeout_ms: u64,
-    ) -> Option<(NodeId, Answer)> {
-        let env = self.env.clone();
-        if node == env.cluster.me() {
-            return Some((node, env.blocking("usage", move || self.answer(&question)).await.ok()??));
-        }
-        let answer =
-            env.cluster.ask_about(Subject::Usage, node, &question.encode_to_vec(), timeout_ms).await?;
-        Some((node, Answer::decode(answer).ok()?))
     }
 
     /// Returns the state of the senders of each namespace that has any.

@@ -4,8 +4,8 @@ use super::{Origin, Pipeline, Rows};
 use crate::namespace::{Ages, Arrivals, Tenant};
 use cluster_core::quorum::is_available;
 use cluster_node::Subject;
-use futures_util::future::join_all;
 use prost::Message;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,23 +58,17 @@ impl Pipeline {
     /// Returns the recent writes to a namespace, as far as the nodes that answer know them.
     pub async fn arrivals(&self, name: &str) -> Arrivals {
         let Some(namespace) = self.catalog.find(name) else { return Arrivals::default() };
-        let cluster = &self.env.cluster;
         let mut asked = namespace.tenant.arrivals_asked.lock().await;
-        let mut answers = Vec::new();
+        let mut answers = BTreeMap::new();
         if asked.is_none_or(|at| self.env.now() >= at + LIFETIME) {
-            let view = cluster.view();
-            let peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
             let timeout_ms = LIFETIME.as_millis() as u64;
-            answers = join_all(
-                peers.map(|node| cluster.ask_about(Subject::Arrivals, *node, name.as_bytes(), timeout_ms)),
-            )
-            .await;
+            answers = self.env.cluster.ask_peers(Subject::Arrivals, name.as_bytes(), timeout_ms).await;
             *asked = Some(self.env.now());
         }
         let mut arrivals = namespace.tenant.arrivals.lock();
         let now_ms = self.env.clock().now().0;
         arrivals.forget_after(now_ms);
-        for other in answers.into_iter().filter_map(|answer| Arrivals::decode(answer?).ok()) {
+        for other in answers.into_values().filter_map(|answer| Arrivals::decode(answer?).ok()) {
             self.uptime.lock().merge(other.outage());
             arrivals.merge(now_ms, other);
         }

@@ -4,7 +4,6 @@ use super::backups::{self, Call};
 use crate::app::App;
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
-use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,9 +45,15 @@ impl Question {
     /// Asks all other nodes.
     pub async fn ask_others<T: DeserializeOwned>(&self, app: &App) -> BTreeMap<NodeId, Option<T>> {
         let Some(view) = app.node().and_then(|node| node.view()) else { return BTreeMap::new() };
-        let others = Vec::from_iter(view.nodes.keys().copied().filter(|node| *node != view.me));
-        let answers = join_all(others.iter().map(|node| self.ask(app, *node))).await;
-        others.into_iter().zip(answers).collect()
+        let Some(database) = app.opened() else {
+            return view.nodes.keys().filter(|node| **node != view.me).map(|node| (*node, None)).collect();
+        };
+
+        let answers = database.cluster.ask_peers(Subject::Requests, &encode(self), self.timeout_ms()).await;
+        let decoded = answers
+            .into_iter()
+            .map(|(node, answer)| (node, answer.and_then(|answer| serde_json::from_slice(&answer).ok())));
+        decoded.collect()
     }
 
     /// Blocks.

@@ -121,12 +121,9 @@ impl Loader {
     /// Returns the files that each other running node has now, or `None` for a node that does not say.
     async fn paths_of_peers(&self) -> Vec<Option<Paths>> {
         let view = self.cluster.view();
-        let mut all = Vec::new();
-        for node in view.nodes.keys().filter(|node| **node != view.me && view.answers(**node)) {
-            let answer = self.cluster.ask_about(Subject::RuleFiles, *node, &[], ASK_TIMEOUT_MS).await;
-            all.push(answer.and_then(|answer| serde_json::from_slice(&answer).ok()));
-        }
-        all
+        let answers = self.cluster.ask_peers(Subject::RuleFiles, &[], ASK_TIMEOUT_MS).await;
+        let running = answers.into_iter().filter(|(node, answer)| answer.is_some() || view.answers(*node));
+        running.map(|(_, answer)| serde_json::from_slice(&answer?).ok()).collect()
     }
 
     async fn load(&self, is_start: bool) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@ use cluster_core::view::View;
 use cluster_node::{Status, Subject};
 use history::History;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub struct Cluster {
@@ -58,6 +59,17 @@ impl Cluster {
             return None;
         }
         self.env.cluster.ask_about(subject, node, question, timeout_ms).await.map(Vec::from)
+    }
+
+    /// See [`cluster_node::Node::ask_peers`].
+    pub async fn ask_peers(
+        &self,
+        subject: Subject,
+        question: &[u8],
+        timeout_ms: u64,
+    ) -> BTreeMap<NodeId, Option<Vec<u8>>> {
+        let answers = self.env.cluster.ask_peers(subject, question, timeout_ms).await;
+        answers.into_iter().map(|(node, answer)| (node, answer.map(Vec::from))).collect()
     }
 
     /// Returns why this node cannot serve requests although other nodes can, if so.
