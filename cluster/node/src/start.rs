@@ -191,19 +191,30 @@ impl Starting {
     }
 }
 
-/// Waits until the view has everything that is committed, or for [`Options::refresh_timeout`].
+/// Waits until the view has everything that was committed before this start, or for [`Options::refresh_timeout`].
 async fn refresh_view(shared: &Shared) {
     if shared.known_view().nodes.len() > 1 {
         (shared.options.progress)("asking the leader for the current settings".to_owned());
     }
 
-    let refresh = async {
+    let read = async {
         // A read without a known leader is repeated only after several ticks.
         shared.view_where(|view| view.leader.is_some()).await;
-        shared.ask_control(|token| Event::Read { token }).await
+        shared.ask_control(|token| Event::Read { token }).await.is_ok()
     };
+    // The entry of this start follows all earlier changes. It ends the wait first under a new leader, which ignores reads
+    // until its first commit, but can take seconds after a quick restart.
+    let starts = shared.process.run.starts;
+    let registered = shared.view_where(|view| view.nodes.get(&view.me).is_some_and(|me| me.starts == starts));
+    let refresh = async {
+        tokio::select! { biased;
+            _ = registered => true,
+            is_read = read => is_read,
+        }
+    };
+
     let timeout_ms = shared.options.refresh_timeout.as_millis() as u64;
-    let is_current = matches!(shared.performer.within(timeout_ms, refresh).await, Some(Ok(_)));
+    let is_current = shared.performer.within(timeout_ms, refresh).await == Some(true);
     if !is_current && !shared.has_failed() {
         tracing::warn!(
             "no leader answers, so this node starts with the settings that it had before it stopped"
