@@ -17,11 +17,20 @@ pub enum Buffer {
     Notices,
     Hints,
     Lingering,
+    /// The memory budget.
+    Memory,
 }
 
 impl Buffer {
-    pub const ALL: [Buffer; 6] =
-        [Buffer::Log, Buffer::Calls, Buffer::Inputs, Buffer::Notices, Buffer::Hints, Buffer::Lingering];
+    pub const ALL: [Buffer; 7] = [
+        Buffer::Log,
+        Buffer::Calls,
+        Buffer::Inputs,
+        Buffer::Notices,
+        Buffer::Hints,
+        Buffer::Lingering,
+        Buffer::Memory,
+    ];
 }
 
 impl From<Queue> for Buffer {

@@ -1,6 +1,5 @@
 //! Scripted scenarios ("drills") that run after the random faults have ended, and can therefore demand exact outcomes.
 
-use super::REPAIR_MS;
 use super::checks::{Check, unequal};
 use super::clients::{Answer, ClientRequest};
 use super::machine::EPOCH_MS;
@@ -22,8 +21,8 @@ pub const ROUND_TRIP_MS_MAX: u64 = 1_000;
 const ELECTION_MS: u64 = 60_000;
 /// The time shown by a clock that is stuck in 2020.
 const OLD_CLOCK_MS: i64 = 1_600_000_000_000;
-/// Maximum number of attempts of a request that meets full buffers.
-const ATTEMPTS_MAX: u32 = 20;
+/// Time in which full buffers drain, as the refusal tells the client.
+const DRAIN_MS: u64 = 1_000;
 /// The namespace that commands change. No client uses it.
 pub const NAMESPACE: &str = "other";
 
@@ -113,7 +112,7 @@ impl World {
             self.write_with_retry(machines[0], first + window * SHORT_WINDOW_MS)?;
             // Let the replicas converge first: a row that arrives after the flush would rightly delay compaction.
             self.run_for(500);
-            self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| {
+            self.run_until_it(self.env.schedule.now_ms() + super::repair_ms(&self.env.swarm), |world| {
                 unequal(world).is_none() && !world.has_hints()
             });
             for engine in self.processes().filter_map(|(_, process)| process.replica()) {
@@ -198,27 +197,20 @@ impl World {
         Ok(())
     }
 
-    /// Sends all requests at once, and describes the first one that does not succeed. A request is repeated only if a
-    /// buffer that this run has made small was full.
-    pub fn demand(&mut self, mut requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
-        let capacities = self.env.swarm.capacities;
-        for attempt in 1.. {
-            let answers = self.audit(requests.clone());
-            for ((machine, request), answer) in std::mem::take(&mut requests).into_iter().zip(answers) {
-                match &answer {
-                    Answer::Failed(why) if attempt < ATTEMPTS_MAX && capacities.explain(why) => {
-                        requests.push((machine, request));
-                    }
-                    Answer::Failed(_) | Answer::Refused(_) => {
-                        return Err(format!("{machine} answers {answer:?}"));
-                    }
-                    _ => {}
-                }
+    /// Sends all requests at once, and describes the first one that does not succeed.
+    ///
+    /// Together, the requests may overflow a buffer that this run has made small. Each that was refused for that reason
+    /// must then succeed alone.
+    pub fn demand(&mut self, requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
+        let answers = self.audit(requests.clone());
+        for ((machine, request), mut answer) in requests.into_iter().zip(answers) {
+            if matches!(&answer, Answer::Failed(why) if self.env.swarm.capacities.explain(why)) {
+                self.run_for(DRAIN_MS);
+                answer = self.audit(vec![(machine, request)]).remove(0);
             }
-            if requests.is_empty() {
-                break;
+            if let Answer::Failed(_) | Answer::Refused(_) = answer {
+                return Err(format!("{machine} answers {answer:?}"));
             }
-            self.run_for(1_000);
         }
         Ok(())
     }

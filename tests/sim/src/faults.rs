@@ -55,6 +55,8 @@ pub enum Action {
     Replicate(u8),
     /// Makes syncs slow (`true`) or normal (`false`).
     SlowDisk(Machine, bool),
+    /// Sets the memory that no reservation of a process explains, in sixteenths of its budget.
+    UseMemory(Machine, u64),
     /// Makes all disks return an error, or ends that.
     Outage(Option<Outage>),
 }
@@ -172,6 +174,9 @@ impl Faults {
             }
             FaultKind::FullDisk => {
                 vec![(0, Action::FillDisk(one, true)), (2 * long, Action::FillDisk(one, false))]
+            }
+            FaultKind::LowMemory => {
+                vec![(0, Action::UseMemory(one, rng.between(12, 16))), (long, Action::UseMemory(one, 0))]
             }
             FaultKind::Rollout => (0..self.nodes)
                 .map(|machine| (machine as u64 * (2_000 + short), Action::Terminate(machine)))

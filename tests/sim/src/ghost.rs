@@ -3,11 +3,12 @@
 
 use super::node::{Host, Process};
 use super::values::{Values, rows};
+use crate::capacity::Buffer;
 use model::value::Value;
 use model::{
-    AppendOptions, Appended, Batch, Damage, Deletion, Digest, Error, Exemplar, Forgotten, LabelQuery, Labels,
-    Limited, Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey, SeriesSet,
-    Shard, ShardSet, Sink, Source, TimeRange,
+    AppendOptions, Appended, Batch, Busy, Damage, Deletion, Digest, Error, Exemplar, Forgotten, LabelQuery,
+    Labels, Limited, Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey,
+    SeriesSet, Shard, ShardSet, Sink, Source, TimeRange,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,6 @@ pub struct Ghost(Arc<Mutex<Rows>>, Arc<Mutex<Shards>>);
 #[derive(Default)]
 struct Shards {
     held: ShardSet,
-    given_up: ShardSet,
     /// Number of the last deletion applied on this machine.
     deleted: i64,
     /// Deletions that failed or were interrupted. A start may replay them, also on rows that were written since.
@@ -59,14 +59,8 @@ impl Ghost {
     }
 
     /// Records the shards that the machine holds or is copying.
-    ///
-    /// Damage in other shards is never repaired. The durability check therefore skips any shard that the machine has
-    /// ever given up. Client responses and the final state are still checked for such a shard.
     pub fn holds(&self, held: ShardSet) {
-        let mut shards = self.1.lock();
-        let before = std::mem::replace(&mut shards.held, held);
-        let gone: Vec<Shard> = before.iter().filter(|shard| !shards.held.contains(*shard)).collect();
-        shards.given_up.extend(gone);
+        self.1.lock().held = held;
     }
 
     /// Records rows as durable.
@@ -119,8 +113,10 @@ impl Ghosted {
     }
 
     fn note_refusal(&self, error: &Error) {
-        if matches!(error, Error::Busy(model::Busy::LogBacklog)) {
-            self.host.note_full(crate::capacity::Buffer::Log);
+        match error {
+            Error::Busy(Busy::LogBacklog) => self.host.note_full(Buffer::Log),
+            Error::Busy(Busy::HeadFull | Busy::Memory) => self.host.note_full(Buffer::Memory),
+            _ => {}
         }
     }
 
@@ -251,9 +247,6 @@ impl Ghosted {
         for (&(id, t), value) in known.iter() {
             let found = there.get(&(id, t));
             let shard = id.shard(self.engine.shards());
-            if self.ghost.1.lock().given_up.contains(shard) {
-                continue;
-            }
             let damaged = damage.iter().any(|d| d.shard == shard && d.range.contains(t));
             let Shards { excused, repaired, .. } = &mut *self.ghost.1.lock();
             if found.is_some_and(|found| found.cmp_conflict(value).is_ge()) {
@@ -430,7 +423,10 @@ impl Replica for Ghosted {
             let is_inside =
                 |(id, t): &&(SeriesId, i64)| id.shard(self.engine.shards()) == shard && range.contains(*t);
             let known = self.ghost.0.lock();
-            self.ghost.1.lock().repaired.extend(known.keys().filter(is_inside));
+            let Shards { held, repaired, excused, .. } = &mut *self.ghost.1.lock();
+            // Damage of a shard that has moved away is closed without a repair.
+            let closed = if held.contains(shard) { repaired } else { excused };
+            closed.extend(known.keys().filter(is_inside));
         }
         self.engine.mark_repaired(number)
     }

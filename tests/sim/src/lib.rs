@@ -19,6 +19,7 @@
 //!
 //! A seed determines every event. Nothing may depend on threads, real clocks, other randomness or hash map order.
 
+pub mod availability;
 pub mod capacity;
 pub mod careless;
 pub mod checks;
@@ -62,6 +63,7 @@ use checks::{Check, Violation};
 use clients::ClientRequest;
 use scenario::Scenario;
 use std::collections::BTreeSet;
+use swarm::Swarm;
 use world::World;
 
 /// Time for which clients keep sending new requests after the faults end.
@@ -195,6 +197,11 @@ fn act(world: &mut World) {
         world.env().violated(Check::Content, what);
         return;
     }
+    let now_ms = world.env.schedule.now_ms();
+    world.run_until_it(now_ms + ANSWERS_MS, |world| checks::memory_of_requests(world).is_none());
+    if let Some(what) = checks::memory_of_requests(world) {
+        return world.env().violated(Check::Memory, what);
+    }
     let read =
         ClientRequest::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };
     if let Err(why) = world.demand(world.serving().map(|machine| (machine, read.clone())).collect()) {
@@ -207,9 +214,13 @@ fn act(world: &mut World) {
     }
 }
 
-/// Runs until the replicas are equal, for at most [`REPAIR_MS`].
+/// Returns the timeout for the cluster to converge.
+fn repair_ms(swarm: &Swarm) -> u64 {
+    if swarm.has_large_shards { large::REPAIR_MS } else { REPAIR_MS }
+}
+
+/// Runs until the replicas are equal, for at most [`repair_ms`].
 fn await_repair(world: &mut World) {
     let now = world.env().schedule.now_ms();
-    let timeout_ms = if world.env.swarm.has_large_shards { large::REPAIR_MS } else { REPAIR_MS };
-    world.run_until_it(now + timeout_ms, |world| checks::unequal(world).is_none());
+    world.run_until_it(now + repair_ms(&world.env.swarm), |world| checks::unequal(world).is_none());
 }

@@ -57,7 +57,7 @@ pub fn act(world: &mut World) {
 }
 
 impl World {
-    /// Returns `false` if the cluster tolerates the loss that the seed has chosen.
+    /// Returns `false` if the seed has chosen a loss that the cluster tolerates, or that leaves nothing of it.
     fn lose_and_accept(&mut self) -> Result<bool, String> {
         self.prepare()?;
         let (mut victims, mut survivors) = (self.serving().collect::<Vec<_>>(), Vec::new());
@@ -91,6 +91,17 @@ impl World {
             self.restart(&survivors, 0);
         }
         self.run_for(super::clients::PATIENCE_MS);
+
+        // A node that has joined, but never received the control plane's log, cannot start again without its cluster.
+        // No copy can have reached it either, so nothing remains of the cluster.
+        let is_blank = |machine: &Machine| {
+            let process = self.slots[*machine].process.as_ref();
+            process.is_some_and(|process| process.view().is_none())
+                && self.env.ghosts[*machine].rows().is_empty()
+        };
+        if survivors == [self.slots.len() - 1] && survivors.iter().all(is_blank) {
+            return Ok(false);
+        }
 
         if !self.insist(&survivors, &request(true), 0)? {
             return Ok(false);

@@ -85,6 +85,11 @@ impl Disk {
         if stalled && !self.healed { stall } else { usual + self.delay_ms }
     }
 
+    /// Returns whether the disk is full or returns errors.
+    pub fn is_failing(&self) -> bool {
+        self.is_full || self.outage.is_some()
+    }
+
     /// Returns the number of file operations so far, for [`Disk::settle`].
     pub fn position(&self) -> usize {
         self.vfs.inner().operations()

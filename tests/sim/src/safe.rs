@@ -14,7 +14,7 @@ use model::Shard;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-/// Silence after which every running node must have detected a peer's failure. The node or the leader detects it within
+/// Silence after which every running node must have detected a peer's failure (guarantee C10). The node or the leader detects it within
 /// three seconds, the leader reports it in its next heartbeat response, and an election may come in between.
 pub const KNOWN_MS: u64 = 9_000;
 

@@ -14,6 +14,8 @@ use crate::random::{Random, mix};
 pub struct Swarm {
     pub seed: u64,
     pub capacities: Capacities,
+    /// Memory budget of each node, or `None` if it is unlimited.
+    pub memory_bytes: Option<u64>,
     /// Number of machines, including those used only as replacements.
     pub nodes: usize,
     /// Failure domain of each machine.
@@ -116,6 +118,8 @@ pub enum FaultKind {
     Distance,
     /// The disks of all machines return the same error for a while, possibly across restarts.
     DiskOutage,
+    /// Other work takes most or all of a node's memory budget for a while.
+    LowMemory,
 }
 
 /// A permanent departure of nodes, and their replacements.
@@ -237,6 +241,7 @@ impl Swarm {
             drill: None,
             // These scenarios require that a healthy node refuses nothing.
             capacities: Capacities::default(),
+            memory_bytes: None,
             work: Work { writers: 0, readers: 0, ..random.work },
             ..random
         }
@@ -335,6 +340,11 @@ impl Swarm {
                 faults.push((kind, more.between(15_000, 40_000)));
             }
         }
+        let mut memory = Random::new(mix(seed ^ mix(22)));
+        let memory_bytes = memory.percent(15).then(|| *memory.pick(&MEMORY_BYTES));
+        if memory_bytes.is_some() {
+            faults.push((FaultKind::LowMemory, memory.between(4_000, 15_000)));
+        }
         let drill = more.percent(50).then(|| *more.pick(&Drill::ALL));
         // With a retention, the rows of the old-clock scenario would be rejected.
         let drill = drill.filter(|drill| *drill != Drill::OldClock || retention_ms.is_none());
@@ -356,6 +366,7 @@ impl Swarm {
         Swarm {
             seed,
             capacities: Capacities::of(seed),
+            memory_bytes,
             nodes: zones.len(),
             zones,
             starts_ms,
@@ -422,6 +433,8 @@ struct Machines {
     replication_factor: u8,
 }
 
+/// The memory budgets of the runs that have one.
+pub const MEMORY_BYTES: [u64; 2] = [4 << 20, 64 << 20];
 /// Thirty days, so that all samples look expired to a clock that is a year ahead.
 const RETENTION_MS: i64 = 30 * 86_400_000;
 /// A grace period longer than any run.

@@ -1,6 +1,8 @@
 //! The event loop: machines, network, clients and faults in one thread, in simulated time.
 
+use super::availability::{Failures, Part};
 use super::clients::{Answer, ClientRequest, Clients, Operation, PATIENCE_MS};
+use super::drills::ROUND_TRIP_MS_MAX;
 use super::faults::{Action, Faults};
 use super::ghost::Ghost;
 use super::ledger::Ledger;
@@ -66,8 +68,9 @@ pub struct Env {
     pub ledger: Ledger,
     /// The durable rows of each machine.
     pub ghosts: Vec<Ghost>,
-    /// Time since which no clock has been far off, or `u64::MAX` while a clock is far off.
-    pub clocks_since_ms: u64,
+    pub failures: Failures,
+    /// The last time at which a serving node did not doubt a clock that was far off. Its retention may then hide samples.
+    pub misled_ms: Option<u64>,
     /// The machine whose disk has suffered bit rot or lost files.
     pub rots: Option<Machine>,
     /// Whether [lasting damage](super::rot) has hit the disks of any machine.
@@ -206,6 +209,13 @@ impl Out<'_> {
         }
         let me = self.me;
         env.note(format_args!("{me} > {to} {packet} {arrivals:?}"));
+
+        let timely_ms = ROUND_TRIP_MS_MAX / 2 + env.swarm.network.delay_most_ms;
+        let delay_ms = arrivals.iter().copied().min();
+        if delay_ms.is_none_or(|delay_ms| delay_ms > timely_ms) {
+            env.failures.note(Part::Link(me, to), env.schedule.now_ms() + delay_ms.unwrap_or(0));
+        }
+
         for (packet, delay) in std::iter::repeat_n(packet, arrivals.len()).zip(arrivals) {
             env.schedule.after(delay, Event::Arrive { from: me, to, packet });
         }
@@ -314,7 +324,8 @@ impl World {
             values: Values::new(swarm.seed, swarm.work.series, swarm.work.namespaces, swarm.work.histograms),
             ledger: Ledger::default(),
             ghosts: (0..swarm.nodes).map(|_| Ghost::default()).collect(),
-            clocks_since_ms: 0,
+            failures: Failures::default(),
+            misled_ms: None,
             rots: None,
             is_struck: false,
             epochs: vec![0; swarm.nodes],
@@ -559,9 +570,9 @@ impl World {
             Action::AllowRequests(a, b) => self.env.network.allow_requests(a, b),
             Action::Slow(a, b, by_ms) => self.env.network.slow(a, b, by_ms),
             Action::SpeedUp(a, b) => self.env.network.speed_up(a, b),
-            Action::Jump(machine, by_ms) => {
-                self.slots[machine].clock.jump(by_ms);
-                self.look_at_clocks();
+            Action::Jump(machine, by_ms) => self.slots[machine].clock.jump(by_ms),
+            Action::UseMemory(machine, sixteenths) => {
+                self.slots[machine].process.iter_mut().for_each(|process| process.use_memory(sixteenths))
             }
             Action::FailDisk(machine) => {
                 let what = self.slots[machine].disk.fail_one("data");
@@ -610,17 +621,6 @@ impl World {
         views.peek().is_some() && views.all(|view| view.is_some_and(whole))
     }
 
-    /// Updates `clocks_since_ms`. While a clock is far off, retention may hide samples from reads.
-    fn look_at_clocks(&mut self) {
-        let before = self.env.clocks_since_ms;
-        let all_right = !self.slots.iter().any(|slot| slot.clock.is_far_off());
-        self.env.clocks_since_ms = match (all_right, before) {
-            (false, _) => u64::MAX,
-            (true, u64::MAX) => self.env.schedule.now_ms(),
-            (true, known) => known,
-        };
-    }
-
     fn resume(&mut self, machine: Machine) {
         if self.slots[machine].paused.is_some() {
             self.env.signs.wakes(machine, self.env.schedule.now_ms());
@@ -631,6 +631,7 @@ impl World {
     }
 
     pub(crate) fn stop(&mut self, machine: Machine) {
+        self.env.failures.note(Part::Process(machine), self.env.schedule.now_ms());
         let slot = &mut self.slots[machine];
         slot.run += 1;
         slot.paused = None;
@@ -684,6 +685,10 @@ impl World {
         let slot = &mut self.slots[machine];
         let Some(process) = &mut slot.process else { return };
         slot.clock.set(self.env.schedule.now_ms());
+        if slot.clock.is_far_off() && process.node().is_some() && process.clock().doubt().is_none() {
+            self.env.misled_ms = Some(self.env.schedule.now_ms());
+        }
+
         let mut out =
             Out { me: machine, run: slot.run, env: &mut self.env, disk: &mut slot.disk, clock: &slot.clock };
         process.turn(&mut out, act);
@@ -708,13 +713,13 @@ impl World {
             let slot = &mut self.slots[machine];
             slot.disk.heal();
             slot.clock.heal();
+            slot.process.iter_mut().for_each(|process| process.use_memory(0));
             // An engine that became read-only after a disk error needs a restart.
             if slot.process.as_ref().is_some_and(Process::is_read_only) {
                 self.stop(machine);
             }
             self.start(machine);
         }
-        self.look_at_clocks();
     }
 
     pub fn env(&mut self) -> &mut Env {

@@ -18,12 +18,12 @@ use cluster_core::placement::{Domain, Node, NodeId, NodeState, Phase, Placement,
 use cluster_core::quorum::{Consistency, blocking, readers};
 use cluster_core::view::{Peer, View};
 use model::value::Value;
-use model::{Digest, Replica, Samples, Selection, SeriesId, Shard, ShardSet, Source, TimeRange};
+use model::{Digest, Replica, Samples, Selection, SeriesId, Shard, ShardSet, Share, Source, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::sync::Arc;
 
-/// Time before their expiry from which samples are no longer repaired.
+/// Time before their expiry from which samples are no longer repaired (guarantee C1).
 const EXPIRING_MS: i64 = 4 * 3_600_000;
 
 /// Returns whether there are gaps, and all are those of nodes that have lost their disks or been removed since.
@@ -137,6 +137,19 @@ pub fn unequal(world: &World) -> Option<String> {
         }
     }
     misplaced(view)
+}
+
+/// Describes a node that holds memory for requests, or returns `None` if there is none.
+pub fn memory_of_requests(world: &World) -> Option<String> {
+    for (machine, process) in world.processes() {
+        for share in [Share::Writes, Share::Queries] {
+            let bytes = process.ledger().used(share);
+            if bytes > 0 {
+                return Some(format!("{machine} holds {bytes} bytes for {} that have ended", share.as_str()));
+            }
+        }
+    }
+    None
 }
 
 /// Returns the replicas that must exist at the end of a run. Excludes lost nodes while there are too few other nodes:

@@ -8,7 +8,7 @@ use cluster_core::placement::readable;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use cluster_replication::read::LookupKind;
-use model::{Error, Limited, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
+use model::{Damage, Error, Labels, Limited, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The parameters of a client's read.
@@ -32,23 +32,48 @@ pub enum Found {
     Texts(Limited<String>),
 }
 
-/// Checks a read that began at `since_ms` under `view`, and returns the response for the client.
+/// The rows that a read must return.
+struct Due<'a> {
+    view: &'a View,
+    since_ms: u64,
+    /// The shards for which the answer has a warning.
+    incomplete: ShardSet,
+}
+
+impl Due<'_> {
+    /// Returns the time before which an acknowledged row of the series must be in the answer.
+    fn since_ms(&self, series: &Labels) -> u64 {
+        let shard = self.view.key.id(series.as_bytes()).shard(self.view.shards());
+        if self.incomplete.contains(shard) { 0 } else { self.since_ms }
+    }
+}
+
+/// Checks a read that began at `since_ms` under `view`, and returns the response for the client. `damage` is that of
+/// the node's own replica.
 pub fn answer(
     out: &mut Out<'_>,
     view: &View,
+    damage: &[Damage],
     wanted: &Wanted,
     since_ms: u64,
     found: Result<Found, Error>,
 ) -> Answer {
-    // A single replica may lag, and retention may hide samples while a clock is far off.
-    let may_lack = wanted.consistency == Some(Consistency::One) || since_ms <= out.env.clocks_since_ms;
+    // A single replica may lag, and a wrong clock that nothing contradicts hides samples.
+    let may_lack = wanted.consistency == Some(Consistency::One) || out.env.misled_ms >= Some(since_ms);
     let since_ms = if may_lack { 0 } else { since_ms };
+
     let checked = match found {
-        Ok(Found::Samples(set)) => check(out, view, &*set, wanted, since_ms),
+        Ok(Found::Samples(set)) => {
+            let warnings = model::Warning::texts(set.warnings());
+            let due = Due { view, since_ms, incomplete: incomplete(view, damage, &warnings) };
+            check_partial(out, view, wanted, &warnings).and_then(|()| check(out, &*set, wanted, &due))
+        }
         Ok(Found::Texts(texts)) => {
-            let since_ms =
-                if out.env.swarm.exceeds_tolerance && !texts.warnings.is_empty() { 0 } else { since_ms };
-            check_found(out, &texts.items.into_iter().collect(), wanted, since_ms).map_err(Wrong::Violation)
+            let warnings = model::Warning::texts(&texts.warnings);
+            let due = Due { view, since_ms, incomplete: incomplete(view, damage, &warnings) };
+            check_partial(out, view, wanted, &warnings).and_then(|()| {
+                check_found(out, &texts.items.into_iter().collect(), wanted, &due).map_err(Wrong::Violation)
+            })
         }
         Err(error) => {
             named(out, view, &error);
@@ -89,7 +114,7 @@ fn check_found(
     out: &Out<'_>,
     found: &BTreeSet<String>,
     wanted: &Wanted,
-    since_ms: u64,
+    due: &Due<'_>,
 ) -> Result<usize, String> {
     let (values, ledger) = (&out.env.values, &out.env.ledger);
     let mut rest = found.clone();
@@ -110,7 +135,7 @@ fn check_found(
         for text in texts {
             let is_found = found.contains(&text);
             if alone || !is_found {
-                ledger.check_found(values, number, wanted.range, since_ms, is_found)?;
+                ledger.check_found(values, number, wanted.range, due.since_ms(labels), is_found)?;
             }
             rest.remove(&text);
         }
@@ -131,14 +156,29 @@ fn named_in(warnings: &[String]) -> ShardSet {
     warnings.iter().flat_map(numbers).collect()
 }
 
-/// Checks a read against the record of sent and acknowledged rows. Shards named in a warning may lack samples.
-fn check(
-    out: &Out<'_>,
-    view: &View,
-    set: &dyn SeriesSet,
-    wanted: &Wanted,
-    since_ms: u64,
-) -> Result<usize, Wrong> {
+/// Returns the shards for which an answer has a warning. A single node names its damaged files instead of their shards.
+fn incomplete(view: &View, damage: &[Damage], warnings: &[String]) -> ShardSet {
+    let mut shards = named_in(warnings);
+    if view.is_alone() {
+        let is_named = |damage: &&Damage| warnings.iter().any(|warning| warning.contains(&damage.what));
+        shards.extend(damage.iter().filter(is_named).map(|damage| damage.shard));
+    }
+    shards
+}
+
+/// Checks that an answer is partial only if the client has allowed that, or if no other replica can have the rows.
+fn check_partial(out: &Out<'_>, view: &View, wanted: &Wanted, warnings: &[String]) -> Result<(), Wrong> {
+    let is_of_gap = |warning: &String| out.env.swarm.exceeds_tolerance && warning.contains("have left a gap");
+    let partial = named_in(&Vec::from_iter(warnings.iter().filter(|warning| !is_of_gap(warning)).cloned()));
+    let has_others = |shard: Shard| readable(view.placement.replicas(shard)).len() > 1;
+    if partial.iter().any(has_others) && !wanted.partial {
+        return Err(Wrong::Violation(format!("a partial result that was not allowed: {warnings:?}")));
+    }
+    Ok(())
+}
+
+/// Checks a read against the record of sent and acknowledged rows.
+fn check(out: &Out<'_>, set: &dyn SeriesSet, wanted: &Wanted, due: &Due<'_>) -> Result<usize, Wrong> {
     let values = &out.env.values;
     let (min, max) = wanted.range;
     let range = TimeRange { min: Timestamp(min), max: Timestamp(max) };
@@ -157,29 +197,13 @@ fn check(
             return Err(Wrong::Violation(format!("series {number} twice")));
         }
     }
-    let warnings = model::Warning::texts(set.warnings());
-    let mut named = named_in(&warnings);
-    // A shard's only readable replica may answer despite damage, even if no partial response was requested. So may all replicas
-    // of a shard with a gap.
-    let is_partial =
-        |warning: &&String| !(out.env.swarm.exceeds_tolerance && warning.contains("have left a gap"));
-    let partial = named_in(&Vec::from_iter(warnings.iter().filter(is_partial).cloned()));
-    // A single node names files, and a long list of shards is cut.
-    let is_vague = |warning: &String| view.is_alone() || warning.contains(" more ") && !is_partial(&warning);
-    if out.env.swarm.exceeds_tolerance && warnings.iter().any(is_vague) {
-        named = ShardSet::all(view.shards());
-    }
-    let has_others = |shard: Shard| readable(view.placement.replicas(shard)).len() > 1;
-    if partial.iter().any(has_others) && !wanted.partial {
-        return Err(Wrong::Violation(format!("a partial result that was not allowed: {warnings:?}")));
-    }
+
     let none = Samples::default();
     for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {
         let samples = read.get(&number).unwrap_or(&none);
-        let shard = view.key.id(values.labels(number).as_bytes()).shard(view.shards());
-        let since_ms = if named.contains(shard) { 0 } else { since_ms };
+        let since_ms = due.since_ms(values.labels(number));
         let checked =
-            out.env.ledger.check(values, number, (min, max), (since_ms, view.deleted), rows(samples));
+            out.env.ledger.check(values, number, (min, max), (since_ms, due.view.deleted), rows(samples));
         checked.map_err(Wrong::Violation)?;
     }
     Ok(count)

@@ -57,6 +57,8 @@ pub enum Check {
     Ownership,
     /// Hints stay within their size limit.
     Hints,
+    /// Requests that have ended hold no memory.
+    Memory,
     /// No alert resolves while its condition holds.
     Resolutions,
     /// The `for` of an alert does not start again.

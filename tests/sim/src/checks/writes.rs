@@ -129,7 +129,8 @@ pub fn acknowledge(
     }
     // By the true time, clients never send expired or future rows, so a rejection is normally a violation.
     let me = out.me;
-    // Allow the rejection if the node's clock is behind and old rows from a client made that clock look correct.
+    // Allow the rejection if the node's clock is behind and old rows from a client made that clock look correct
+    // (guarantee W14).
     let is_misled = |row: &Row, shown: i64| {
         let near = TimeRange::new(shown - FUTURE_MS as i64 / 2 - now as i64, shown + FUTURE_MS as i64 / 2);
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)

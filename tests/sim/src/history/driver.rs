@@ -17,6 +17,7 @@ use crate::swarm::{DiskWeather, NetworkWeather, Swarm};
 use crate::world::World;
 use cluster_control::ControlError;
 use cluster_core::view::View;
+use model::Busy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -71,8 +72,10 @@ pub(super) enum Failure {
     Refused(String),
     /// The namespace has exceeded its rate of samples.
     Throttled,
-    /// The namespace or some of the samples were deleted during the call.
-    Deleted,
+    /// The namespace was deleted, or a deletion or a horizon may have overtaken the call.
+    Overtaken,
+    /// The memory budget is in use.
+    Memory,
     Unknown(String),
 }
 
@@ -98,7 +101,8 @@ impl From<database::Error> for Failure {
             Control(error) => error.into(),
             Invalid(why) | NotFound(why) | Conflict(why) => Failure::Refused(why),
             Overloaded { key: "samples_per_second_max", .. } => Failure::Throttled,
-            Overloaded { key: "unknown_namespace" | "busy", .. } => Failure::Deleted,
+            Overloaded { key: "unknown_namespace" | "busy", .. } => Failure::Overtaken,
+            Data(model::Error::Busy(Busy::Memory | Busy::HeadFull)) => Failure::Memory,
             Panicked | Query(_) => panic!("{error}"),
             error => Failure::Unknown(error.to_string()),
         }
@@ -130,10 +134,14 @@ pub(super) struct Driver {
     pub step: Option<Step>,
     /// The node that gets a request first.
     pub node: Machine,
+    /// The node that got the last call.
+    pub asked: Machine,
     /// The time of the schedule at which the last fault ends.
     pub faults_end_ms: u64,
     /// The last time of the schedule at which the cluster was disturbed by a fault, a move or skipped time.
     pub disturbed_ms: Option<u64>,
+    /// The end of the last skipped time.
+    pub skipped_at: i64,
     /// The time since which nothing has changed: no step has written, and the same senders run.
     pub ordinary_since: i64,
     /// The last time at which a node doubted its clock.
@@ -159,8 +167,10 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         undo: None,
         step: None,
         node: 0,
+        asked: 0,
         faults_end_ms: 0,
         disturbed_ms: None,
+        skipped_at: 0,
         ordinary_since: 0,
         doubted_at: 0,
         effects: Effects::new(),
@@ -199,7 +209,11 @@ pub(super) fn start(
     skipped_ms: u64,
     with_text: bool,
 ) -> (World, Arc<View>) {
-    let mut swarm = Swarm { shards: 4, ..Swarm::idle(cluster.seed ^ skipped_ms, cluster.nodes) };
+    let mut swarm = Swarm {
+        shards: 4,
+        memory_bytes: cluster.memory,
+        ..Swarm::idle(cluster.seed ^ skipped_ms, cluster.nodes)
+    };
     if !cluster.rough {
         swarm.network = NetworkWeather { lost: 0, doubled: 0, late: 0, flipped: 0, ..swarm.network };
         swarm.disk = DiskWeather { stalls: 0, ..swarm.disk };
@@ -343,6 +357,11 @@ impl Driver {
         self.outside.unix_ms(self.world.env.schedule.now_ms())
     }
 
+    /// Converts a true Unix time since which no time was skipped to the time of the schedule.
+    pub fn scheduled_ms(&self, time: i64) -> u64 {
+        self.world.env.schedule.now_ms().saturating_sub((self.now() - time) as u64)
+    }
+
     pub fn is_running(&self) -> bool {
         self.world.env.violation.is_none()
     }
@@ -362,6 +381,7 @@ impl Driver {
             if self.world.processes().any(|(_, process)| process.clock().doubt().is_some()) {
                 self.doubted_at = self.now();
             }
+            self.world.note_failures();
             if self.world.env.schedule.now_ms() <= self.faults_end_ms || self.is_moving() {
                 self.disturb();
             }
@@ -391,6 +411,7 @@ impl Driver {
         node: Machine,
         work: impl AsyncFnOnce(&Server) -> Result<T, E> + 'static,
     ) -> Result<T, Failure> {
+        self.asked = node;
         let mut answer = self.world.request(node, work);
         let end = self.now() + PATIENCE;
         let result = loop {
@@ -445,8 +466,7 @@ impl Driver {
 
     /// Returns the circumstances of a read that `began` at some time and has just ended.
     pub fn circumstances(&self, began: i64) -> Read {
-        let began_ms = self.world.env.schedule.now_ms() - (self.now() - began) as u64;
-        let may_hide = self.world.env.clocks_since_ms > began_ms;
+        let may_hide = self.world.env.misled_ms >= Some(self.scheduled_ms(began));
         Read { began, ended: self.now(), may_show_expired: may_hide || self.doubted_at >= began, may_hide }
     }
 

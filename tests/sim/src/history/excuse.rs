@@ -4,14 +4,13 @@
 //! injected, and on a sentence of the manual.
 
 use super::Problem;
-use super::driver::Driver;
-use super::reference::SECOND;
+use super::driver::{Driver, Failure};
+use crate::network::Machine;
+use crate::swarm::MEMORY_BYTES;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
 
-/// Time after a disturbance from which requests must succeed.
-pub(super) const RECOVERY: i64 = 30 * SECOND;
 /// Minimum number of runs of a check from which its share of excuses counts.
 const RUNS_MIN: u64 = 20;
 
@@ -27,20 +26,25 @@ macro_rules! excuses {
 }
 
 excuses! {
-    Disturbance: "use/consistency.md" "If too few copies answer, it gets 503.",
+    NoMajority: "design/guarantees.md" "A request succeeds if the asked node runs and reaches a majority of working copies of each shard",
+    StaleSettings: "design/guarantees.md" "A node that has missed a change uses the earlier settings, also in previews.",
     Throttling: "use/namespaces.md" "writes get 503 with `Retry-After`, and senders retry",
     Deletion: "operate/deletion.md" "A write of the deleted series that is in flight may get 503.",
+    UnconfirmedClock: "design/guarantees.md" "those that summaries or rollups are about to replace need a leader",
+    Memory: "design/guarantees.md" "One that does not fit is refused",
+    SplitAdmission: "operate/series-limit.md" "If one copy is down and the others disagree, the write gets 503",
     Age: "use/sending.md" "Sarsen accepts samples in any order and of any age within the retention.",
     SeriesLimit: "use/namespaces.md" "get 400, and the rest of the request is stored",
     OwnSeries: "use/rules.md" "Each namespace has its own rules, which read and write only its series, under its limits.",
     StandbyInMemory: "use/pairs.md" "Those samples wait for their comparison in memory",
     UnlabeledSender: "use/pairs.md" "A series without the replica label, or with none of the group labels, is stored unchanged.",
     DoubtedClock: "operate/clocks.md" "No sample is refused, hidden or removed because of its age.",
-    WrongClock: "operate/retention.md" "brings them back",
+    WrongClock: "design/guarantees.md" "hides samples until it is corrected",
     SilentNode: "operate/retention.md" "A preview warns of each node that does not answer, and does not count its samples.",
     Estimate: "operate/retention.md" "or while copies differ, the numbers are estimates",
     Groups: "operate/deletion.md" "The count includes hidden and summarized samples.",
     GraceOver: "operate/retention.md" "removed after another day of running time (`retention_grace`)",
+    Postponement: "design/guarantees.md" "No cause postpones a turn by more than `rule_wait_max`",
     MissedTurn: "use/rules.md" "Recording rules are evaluated later at the missed times",
     LostObject: "operate/backup.md" "an object that is damaged, missing or archived",
     KeepsLess: "operate/backup.md" "samples or summaries that the backup's settings keep, but the namespace's do not",
@@ -123,14 +127,21 @@ impl Driver {
         excuse.is_none()
     }
 
-    /// Returns the excuse of a request that `began` soon after a fault, a move or skipped time.
-    pub fn disturbance(&self, began: i64) -> Option<Excuse> {
-        Excuse::Disturbance.when(!self.is_calm_for(self.now() - began + RECOVERY))
+    /// Returns the excuse of a request that `began` at some time, and that the node `asked` has failed.
+    pub fn no_majority(&mut self, asked: Machine, began: i64) -> Option<Excuse> {
+        Excuse::NoMajority.when(!self.world.had_majority(asked, self.scheduled_ms(began)))
     }
 
-    /// Returns the excuse of a preview that has warned while a node may not have answered.
-    pub fn silent_node(&self, warnings: &[String], began: i64) -> Option<Excuse> {
-        Excuse::SilentNode.when(!warnings.is_empty() && self.disturbance(began).is_some())
+    /// Returns the excuse of a request that was refused for lack of memory. Even one query can exceed the smallest budget.
+    pub fn small_budget(&self, failure: &Failure) -> Option<Excuse> {
+        Excuse::Memory
+            .when(matches!(failure, Failure::Memory) && self.cluster.memory == Some(MEMORY_BYTES[0]))
+    }
+
+    /// Returns the excuse of the preview of the last call, if it has warned while a node could not answer.
+    pub fn silent_node(&mut self, warnings: &[String], began: i64) -> Option<Excuse> {
+        let since_ms = self.scheduled_ms(began);
+        Excuse::SilentNode.when(!warnings.is_empty() && !self.world.had_all_nodes(self.asked, since_ms))
     }
 
     /// Returns the excuse of a rejection by the series limit of a namespace.
@@ -160,7 +171,7 @@ mod tests {
         let mut all = Verdicts::default();
         for run in 0..RUNS_MIN {
             let mut one = Verdicts::default();
-            one.record(Excuse::Disturbance.when(run % 2 == 0));
+            one.record(Excuse::NoMajority.when(run % 2 == 0));
             one.record(Excuse::Estimate.when(run % 3 > 0));
             all.add(&one);
         }

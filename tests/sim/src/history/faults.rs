@@ -2,6 +2,7 @@
 
 use super::driver::{Driver, Effect, start};
 use super::reference::{DAY, Fate, RAW, SECOND};
+use crate::availability::Part;
 use crate::faults::Action;
 use crate::machine::EPOCH_MS;
 use crate::network::Machine;
@@ -40,6 +41,7 @@ impl Driver {
         self.await_jobs();
         self.disturb();
         self.world.skip(ms as u64);
+        self.skipped_at = self.now();
         self.pass(6 * SECOND);
     }
 
@@ -164,6 +166,10 @@ impl Driver {
         std::mem::swap(&mut world.env.trace, &mut self.world.env.trace);
         world.env.violation = self.world.env.violation.take().or(world.env.violation);
         self.world = world;
+        // The requests in flight were sent to the destroyed nodes.
+        for node in 0..self.cluster.nodes {
+            self.world.env.failures.note(Part::Process(node), self.world.env.schedule.now_ms());
+        }
         self.view = view;
         self.faults_end_ms = 0;
         self.disturbed_ms = Some(0);

@@ -5,9 +5,9 @@ use super::script::{Cluster, Script, Span, Step};
 use crate::outside::BucketFault;
 use crate::random::{Random, mix};
 use crate::swarm::FaultKind::{self, *};
-use crate::swarm::How;
+use crate::swarm::{How, MEMORY_BYTES};
 
-pub(super) const FAULTS: [FaultKind; 15] = [
+pub(super) const FAULTS: [FaultKind; 16] = [
     Kill,
     PowerLoss,
     PowerLossOfAll,
@@ -23,6 +23,7 @@ pub(super) const FAULTS: [FaultKind; 15] = [
     Rollout,
     Unreachable,
     Distance,
+    LowMemory,
 ];
 /// The faults that damage one copy. Together with the loss of another, they would exceed what three copies tolerate.
 pub(super) const ROT: [FaultKind; 2] = [BitFlip, MissingParts];
@@ -88,9 +89,10 @@ pub fn generate(seed: u64) -> Script {
     let chosen = FEATURES.into_iter().filter(|(_, percent, _)| rng.percent(*percent));
     let features: Vec<_> = chosen.flat_map(|(feature, _, weight)| vec![feature; weight]).collect();
     let rots = nodes > 1 && !features.contains(&Feature::Moves) && !features.contains(&Feature::Disasters);
-    let faults =
+    let faults: Vec<_> =
         FAULTS.into_iter().filter(|_| rng.percent(30)).chain(ROT.into_iter().filter(|_| rots)).collect();
     let rough = features.contains(&Feature::Faults) && rng.percent(40);
+    let memory = faults.contains(&LowMemory).then(|| *rng.pick(&MEMORY_BYTES));
     let length = rng.between(30, 60) as usize;
     let mut generator = Generator { rng, nodes, features, faults, steps: Vec::new() };
     for ns in generator.namespaces() {
@@ -106,7 +108,7 @@ pub fn generate(seed: u64) -> Script {
     while generator.steps.len() < length {
         generator.extend();
     }
-    Script { cluster: Cluster { nodes, seed, rough }, steps: generator.steps }
+    Script { cluster: Cluster { nodes, seed, rough, memory }, steps: generator.steps }
 }
 
 impl Generator {

@@ -210,8 +210,9 @@ impl Driver {
             }
         };
         let preview = self.insist(apply(true))?;
+        let silent_node = self.silent_node(&preview.warnings, began);
         // A node may have missed the last change.
-        let excuse = Excuse::Disturbance
+        let excuse = Excuse::StaleSettings
             .when(self.model(ns).settings.len() > 1)
             .or(Excuse::DoubtedClock.when(self.circumstances(began).may_show_expired));
         if old.is_some() && self.is_binding(excuse) {
@@ -219,7 +220,7 @@ impl Driver {
         }
         self.undo = None;
         let times = preview.removes.first().and_then(lost_times);
-        let is_complete = self.is_binding(self.silent_node(&preview.warnings, began));
+        let is_complete = self.is_binding(silent_node);
         self.model(ns).announced = if is_complete { times } else { Some(0..=i64::MAX) };
         let answer = self.insist(apply(false))?;
         let found = settings_in(&self.view, ns);
@@ -290,8 +291,7 @@ impl Driver {
         let Some(Undo { ns, changes, began }) = self.undo.take() else { return };
         let outcome = self.set(&ns, changes);
         let is_in_time = self.now() < began + GRACE_MS;
-        let excuse =
-            Excuse::GraceOver.when(!is_in_time).or(Excuse::Disturbance.when(!self.is_calm_for(GRACE_MS)));
+        let excuse = Excuse::GraceOver.when(!is_in_time);
         self.expect_or(outcome.is_ok(), excuse, Problem::UndoRefused, || format!("{outcome:?}"));
         self.count_if(outcome.is_ok() && is_in_time, Effect::Undo);
     }
@@ -384,7 +384,8 @@ impl Driver {
             _ => Problem::DeletionPreviewOmitsSummaries,
         };
         let least = amount.visible + amount.hidden + amount.summarized;
-        self.expect_or(counted >= least, self.silent_node(&warnings, began), problem, message);
+        let excuse = self.silent_node(&warnings, began);
+        self.expect_or(counted >= least, excuse, problem, message);
 
         let (name, selectors) = request;
         self.tenant(ns).deleted_at = i64::MAX;

@@ -63,8 +63,11 @@ impl Driver {
         let name = ns.to_owned();
         let answer = self.call(node, async move |server| server.read(&name, work).await);
         if self.view.namespace_named(ns).is_some() {
-            self.expect_or(answer.is_ok(), self.disturbance(began), Problem::ReadDisturbed, || {
-                format!("a read of `{ns}` gets {:?}", answer.as_ref().err())
+            let excuse = self
+                .no_majority(node, began)
+                .or(answer.as_ref().err().and_then(|why| self.small_budget(why)));
+            self.expect_or(answer.is_ok(), excuse, Problem::ReadDisturbed, || {
+                format!("a read of `{ns}` at {node} gets {:?}", answer.as_ref().err())
             });
         }
         answer

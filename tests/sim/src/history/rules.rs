@@ -134,8 +134,11 @@ impl Driver {
             let fires = alerts.last.iter().any(|(labels, last)| {
                 is_own(labels) && series_of(labels, "up") == series && last.ends_ms > now
             });
-            let excuse = Excuse::Disturbance
-                .when(!self.is_calm_for(RULE_RECOVERY))
+            let since_ms = self.scheduled_ms(now - RULE_RECOVERY);
+            let can_answer = (0..self.cluster.nodes).any(|node| self.world.had_majority(node, since_ms));
+            // Skipped time is an outage of all senders, for which rules wait.
+            let excuse = Excuse::Postponement
+                .when(!can_answer || self.skipped_at > now - RULE_RECOVERY)
                 .or(Excuse::OwnSeries.when(is_limited));
             self.expect_or(fires, excuse, Problem::PageMissing, || {
                 format!("the alert of `{ns}` does not fire")

@@ -29,6 +29,8 @@ pub struct Cluster {
     /// Whether the network loses and duplicates messages, and disks stall.
     #[serde(default)]
     pub rough: bool,
+    /// Memory budget of each node, in bytes.
+    pub memory: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]

@@ -2,13 +2,16 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
-use super::excuse::{Excuse, RECOVERY};
+use super::excuse::Excuse;
 use super::namespaces::Tenant;
+use super::reference::rollup::INPUT;
 use super::reference::{Fate, HOUR, Key, MINUTE, Promise, SCRAPE, SECOND, Series, Settings};
 use super::script::Step;
+use crate::network::Machine;
 use crate::program::server::Server;
 use database::{Error, Origin};
 use ingest::{Reason, Stored};
+use model::clock::ClockTrust;
 use model::{Labels, RejectReason};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -17,6 +20,8 @@ use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 /// Time after which the samples of a standby have filled the gaps of the elected replica.
 const FAILOVER: i64 = MINUTE;
+/// Time after a disturbance from which a standby's samples are sure to reach a node that compares them.
+const PAIR_RECOVERY: i64 = 30 * SECOND;
 /// Time for which a namespace can save up its rate, in seconds.
 const BURST_S: usize = 10;
 
@@ -92,9 +97,12 @@ impl Sender {
 #[derive(Clone)]
 struct Request {
     ns: String,
+    node: Machine,
     /// The samples as they are sent. One that is acknowledged has at least the first of its values.
     rows: Vec<(Key, RangeInclusive<u32>)>,
     began: i64,
+    /// Whether current samples had confirmed the node's clock when the request began.
+    is_clock_confirmed: bool,
     /// The settings that nodes used when the request began.
     settings: Vec<Settings>,
 }
@@ -128,10 +136,19 @@ fn rejected(stored: Stored) -> Rejected {
 }
 
 impl Driver {
-    fn begin_write(&mut self, ns: &str, rows: Vec<(Key, RangeInclusive<u32>)>) -> Request {
+    fn begin_write(&mut self, ns: &str, node: Machine, rows: Vec<(Key, RangeInclusive<u32>)>) -> Request {
         self.tenant(ns).samples_sent += rows.len();
-        let request =
-            Request { ns: ns.to_owned(), rows, began: self.now(), settings: self.model(ns).settings.clone() };
+        let process = self.world.slots[node].process.as_ref();
+        let is_clock_confirmed =
+            process.is_some_and(|process| process.clock().standing() == ClockTrust::Confirmed);
+        let request = Request {
+            ns: ns.to_owned(),
+            node,
+            rows,
+            began: self.now(),
+            is_clock_confirmed,
+            settings: self.model(ns).settings.clone(),
+        };
         self.note_running(&request);
         request
     }
@@ -154,7 +171,7 @@ impl Driver {
     /// Checks and records the outcome of a write.
     fn end_write(&mut self, request: &Request, outcome: &Result<Rejected, Failure>) {
         self.note_running(request);
-        let Request { ns, rows, began, .. } = request;
+        let Request { ns, node, rows, began, .. } = request;
         let now = self.now();
         let all = [&request.settings[..], &self.model(ns).settings].concat();
         let Some(settings) = self.model(ns).settings.last().cloned().filter(|_| !request.settings.is_empty())
@@ -166,7 +183,9 @@ impl Driver {
             Some(Step::Delete { .. } | Step::Drop { .. }) => Problem::DeletionFailsWrites,
             _ => Problem::WriteDisturbed,
         };
-        self.expect_or(outcome.is_ok(), excuse, problem, || format!("a write to `{ns}` gets {outcome:?}"));
+        self.expect_or(outcome.is_ok(), excuse, problem, || {
+            format!("a write to `{ns}` at {node} gets {outcome:?}")
+        });
         self.count_if(excuse == Some(Excuse::Throttling), Effect::Throttling);
         let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
 
@@ -180,7 +199,7 @@ impl Driver {
         self.expect_or(rejected.by_series_limit == 0, limit, Problem::ValidSampleRejected, message);
         self.count_if(rejected.all > 0, Effect::Rejection);
         self.count_if(rejected.all < rows.len(), Effect::Write);
-        let is_calm = self.is_calm_for(RECOVERY);
+        let is_calm = self.is_calm_for(PAIR_RECOVERY);
         for &((sent, time), ref values) in rows {
             let route = settings.route(sent);
             self.count_if(route.map(|series| series.id) != Some(sent.id), Effect::Relabeling);
@@ -218,16 +237,29 @@ impl Driver {
         settings: &[Settings],
         failure: &Failure,
     ) -> Option<Excuse> {
+        let now = self.now();
+        // The age of any sample counts, whether or not a rollup covers its series.
+        let is_old = |(series, time): Key| {
+            settings.iter().any(|one| one.may_be_too_old((Series { metric: INPUT, ..series }, time), now))
+        };
+        let has_old_samples = request.rows.iter().any(|(key, _)| is_old(*key));
+
         let tenant = self.tenant(&request.ns);
         let may_exceed_rate = |one: &Settings| {
             one.rate_max.is_some_and(|rate| tenant.samples_sent > rate * BURST_S || one.has_rules)
         };
         let own = match failure {
             Failure::Throttled => Excuse::Throttling.when(settings.iter().any(may_exceed_rate)),
-            Failure::Deleted => Excuse::Deletion.when(tenant.deleted_at >= request.began - SECOND),
-            _ => None,
+            Failure::Overtaken => Excuse::Deletion
+                .when(tenant.deleted_at >= request.began - SECOND)
+                .or(Excuse::UnconfirmedClock.when(has_old_samples && !request.is_clock_confirmed)),
+            _ => self.small_budget(failure),
         };
-        own.or(self.disturbance(request.began))
+
+        let series_max = settings.iter().filter_map(|one| one.series_max).min();
+        let is_split = self.series_limit(&request.ns, series_max).is_some()
+            && !self.world.had_all_nodes(request.node, self.scheduled_ms(request.began));
+        own.or(self.no_majority(request.node, request.began)).or(Excuse::SplitAdmission.when(is_split))
     }
 
     pub fn write(
@@ -246,6 +278,7 @@ impl Driver {
         let known: BTreeSet<u8> = self.model(ns).samples.keys().map(|(series, _)| series.id).collect();
         let request = self.begin_write(
             ns,
+            self.node,
             (0..series).flat_map(|id| times.iter().map(move |time| row(id, *time))).collect(),
         );
         let outcome = self
@@ -297,7 +330,7 @@ impl Driver {
         let Some(&(first_time, first)) = points.first() else { return };
         let sum: u32 = points.iter().map(|(_, delta)| delta).sum();
         let totals = points.iter().map(|(time, delta)| ((series, *time), *delta..=base.unwrap_or(0) + sum));
-        let request = self.begin_write(ns, totals.collect());
+        let request = self.begin_write(ns, self.node, totals.collect());
         self.tenant(ns).samples_sent += points.len().pow(2) * repeat as usize;
         if reverse {
             points.reverse();
@@ -424,10 +457,9 @@ impl Driver {
             let row = |(id, time)| ((Series { metric: "up", id, replica: sender.replica }, time), 1..=1);
             let mut rows = Vec::from_iter(sender.queue.iter().flat_map(samples).map(row));
             rows.sort_by_key(|(key, _)| *key);
-            let request = self.begin_write(&sender.ns, rows);
             sender.attempts += 1;
-            let answer =
-                self.world.request(sender.attempts % self.cluster.nodes, request.send(Origin::Client));
+            let request = self.begin_write(&sender.ns, sender.attempts % self.cluster.nodes, rows);
+            let answer = self.world.request(request.node, request.send(Origin::Client));
             sender.in_flight = Some((request, answer));
         }
     }

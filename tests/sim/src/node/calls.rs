@@ -1,6 +1,7 @@
 //! The simulator's transport: packets between processes, and pending calls.
 
 use super::{Process, Timer, address, blocking};
+use crate::availability::Part;
 use crate::capacity::Buffer;
 use crate::checks::served::Served;
 use crate::network::Machine;
@@ -190,7 +191,12 @@ impl Process {
         let reply = move |process: &mut Process, out: &mut Out<'_>, mut answer: Result<Chunks, Declined>| {
             served.check(out, &answer);
             if let Ok(chunks) = &mut answer {
+                let count = chunks.len();
                 out.env.network.spoil(kind, chunks);
+                if kind == Kind::Read && chunks.len() < count {
+                    let arrival_ms = out.now_ms() + out.env.swarm.network.delay_most_ms;
+                    out.env.failures.note(Part::Link(out.me, machine), arrival_ms);
+                }
             }
             out.send(machine, Packet::Reply { from: process.id(), call, answer });
         };

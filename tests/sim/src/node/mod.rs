@@ -11,6 +11,7 @@ pub use calls::Packet;
 pub use host::Host;
 pub use thread::blocking;
 
+use super::availability::Part;
 use super::network::Machine;
 use super::program::Program;
 use super::world::Out;
@@ -175,7 +176,11 @@ impl Process {
             process.disk_timings.end(begun);
             act(process, out);
         });
+
         let sync_ms = out.disk.sync_ms();
+        if sync_ms > out.env.swarm.disk.sync_most_ms {
+            out.env.failures.note(Part::Copies(out.me), out.now_ms() + sync_ms);
+        }
         self.after(out, sync_ms, |process, out| process.unless_hung(out, act));
     }
 

@@ -124,6 +124,7 @@ impl Process {
         let Directory { cluster, node, disk, shards } = directory;
         let mut options = Options::new(DATA, out.random_bits(2));
         options.identity = Some(Identity { cluster, node, disk, shards });
+        options.ledger = self.ledger().clone();
         options.disk_reserve_bytes = 0;
         options.replay_threads = Some(1);
         // Small segments force frequent rotation and flushes. With 2 KiB, even an early joiner has blocks to copy.

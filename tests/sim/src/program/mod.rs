@@ -20,7 +20,7 @@ use cluster_core::view::{Namespace, View};
 use cluster_node::performer::Performer;
 use cluster_node::{self as node, Directory, Node, Options};
 use disk::Vfs;
-use model::{Clock, Timestamp};
+use model::{Clock, Ledger, Reservation, Share, Timestamp};
 use server::Server;
 use std::path::Path;
 use std::rc::Rc;
@@ -53,6 +53,8 @@ pub struct Program {
     engine: Option<engine::Engine>,
     node: Option<Arc<Node>>,
     resources: Arc<database::Resources>,
+    /// The memory that [`Process::use_memory`] takes from the node.
+    other_memory: Reservation,
     /// The database, in the scenarios that have one.
     server: Option<Rc<Server>>,
     stopped: Option<String>,
@@ -65,6 +67,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
     let founds = out.me == 0 && !out.env.has_lost_disk[0];
     let mut options = Options {
         listen: address(out.me),
+        http_address: address(out.me),
         join: (0..swarm.nodes).filter(|_| !founds).map(address).collect(),
         zone: char::from(b'a' + swarm.zones[out.me] as u8).to_string().parse().expect("BUG: a zone's name"),
         standby: swarm.is_fetched(out.me),
@@ -138,11 +141,13 @@ impl Process {
         let vfs = out.disk.vfs();
         let mut rng = out.dice(5);
         let opening_ms = if rng.percent(30) { rng.below(3_000) } else { 0 };
+        let ledger = out.env.swarm.memory_bytes.map_or_else(Ledger::unlimited, Ledger::new);
         let program = Program {
             me: None,
             view: None,
             claim: Claim::default(),
-            resources: server::resources(clock.clone()),
+            other_memory: ledger.charge(Share::Other, 0),
+            resources: server::resources(clock.clone(), ledger),
             server: None,
             clock,
             engine: None,
@@ -247,6 +252,15 @@ impl Process {
 
     pub fn clock(&self) -> &Clock {
         &self.program.clock
+    }
+
+    pub fn ledger(&self) -> &Ledger {
+        &self.program.resources.ledger
+    }
+
+    /// Sets the memory that no reservation explains, in sixteenths of the budget.
+    pub fn use_memory(&mut self, sixteenths: u64) {
+        self.program.other_memory.set(self.ledger().budget() / 16 * sixteenths);
     }
 
     pub fn server(&self) -> Option<&Server> {

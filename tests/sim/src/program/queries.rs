@@ -140,7 +140,7 @@ pub async fn ask(host: &Host, node: &Node, query: Query) -> Answer {
             out.violated(Check::Reads, format_args!("answers {query:?} in fragments with {difference}"));
         }
         let wanted = Wanted { what: None, which: query.which, range, consistency: None, partial: false };
-        reads::answer(out, &view, &wanted, since_ms, Ok(Found::Samples(Box::new(rows))))
+        reads::answer(out, &view, &[], &wanted, since_ms, Ok(Found::Samples(Box::new(rows))))
     })
     .await
 }

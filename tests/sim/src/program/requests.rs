@@ -16,7 +16,8 @@ use cluster_node::performer::Performer;
 use cluster_node::{Node, ReadOptions, Witness};
 use cluster_replication::read::LookupKind;
 use model::{
-    AppendOptions, Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, TimeRange,
+    AppendOptions, Batch, Clock, Error, LabelQuery, Labels, Limited, Matcher, Replica, Selection, Share,
+    TimeRange,
 };
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -163,7 +164,8 @@ impl Api {
     async fn read(&self, wanted: Wanted) -> Answer {
         let (since_ms, view) = (self.host.now_ms(), self.node.view());
         let found = self.find(&wanted).await;
-        self.host.with(move |_, out| reads::answer(out, &view, &wanted, since_ms, found)).await
+        let damage = self.replica.damage();
+        self.host.with(move |_, out| reads::answer(out, &view, &damage, &wanted, since_ms, found)).await
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Found, Error> {
@@ -183,18 +185,12 @@ impl Api {
             partial: wanted.partial,
             timeout: None,
         });
+        let account = host.with(|process, _| process.ledger().account(Share::Queries)).await;
         let Some(what) = &wanted.what else {
-            let selection =
-                Selection { matchers, range, series_max: 100_000, shards: None, account: Default::default() };
+            let selection = Selection { matchers, range, series_max: 100_000, shards: None, account };
             return source.select(&selection).map(Found::Samples);
         };
-        let query = LabelQuery {
-            selectors: vec![matchers],
-            range,
-            limit: None,
-            shards: None,
-            account: Default::default(),
-        };
+        let query = LabelQuery { selectors: vec![matchers], range, limit: None, shards: None, account };
         let texts = |Limited { items, truncated, warnings }: Limited<Labels>| Limited {
             items: items.iter().map(ToString::to_string).collect(),
             truncated,

@@ -58,12 +58,12 @@ pub(super) fn settings() -> Settings {
     }
 }
 
-pub(super) fn resources(clock: Clock) -> Arc<Resources> {
+pub(super) fn resources(clock: Clock, ledger: Ledger) -> Arc<Resources> {
     Arc::new(Resources {
         settings: Box::new(settings),
         queries: Gate::new(GATE_SIZE, GATE_TIMEOUT, "too many queries", "queries"),
         writes: Gate::new(GATE_SIZE, GATE_TIMEOUT, "too many writes", "writes"),
-        ledger: Ledger::unlimited(),
+        ledger,
         cached_samples_min: 1,
         query_log: Default::default(),
         metrics: Default::default(),

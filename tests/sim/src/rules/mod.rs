@@ -7,6 +7,7 @@ mod scene;
 use crate::checks::Check;
 use crate::faults::Action;
 use crate::network::Machine;
+use crate::node::address;
 use crate::outside::Outside;
 use crate::program::server::{GATE_SIZE, Server};
 use crate::random::{Random, mix};
@@ -234,8 +235,9 @@ impl Run<'_> {
         Some(owner)
     }
 
-    /// Checks through `machine` that the first group has recorded a recent turn.
-    fn check_takeover(&mut self, machine: Machine) {
+    /// Checks through `machine` that the first group has recorded a recent turn, and counts a takeover if its `owner` has
+    /// not evaluated the last one.
+    fn check_takeover(&mut self, machine: Machine, owner: Machine) {
         let now_ms = unix(self.now_ms());
         let read =
             async move |server: &Server| scene::samples(server, "second[1h]", Read::Instant(now_ms)).await;
@@ -243,7 +245,13 @@ impl Run<'_> {
         let age_ms = now_ms - recorded.keys().map(|(_, at_ms)| *at_ms).max().unwrap_or(0);
         if age_ms > STALL_MS_MAX as i64 {
             self.report(Err((Check::Takeover, format!("the last recorded turn is {age_ms} ms old"))));
-        } else {
+        }
+
+        let evaluator = async |server: &Server| {
+            let groups = server.ruler.status(DEFAULT, true).groups;
+            Some(groups.into_iter().next()?.evaluated?.0)
+        };
+        if self.call(machine, evaluator).flatten().is_some_and(|evaluator| evaluator != address(owner)) {
             self.world.env.takeovers += 1;
         }
     }
@@ -293,7 +301,7 @@ impl Run<'_> {
                 self.pass(10_000);
             }
             Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Mute | Fault::Stuck => {
-                self.check_takeover(peers[0])
+                self.check_takeover(peers[0], owner)
             }
         }
         self.act([Action::Resume(owner)]);

@@ -141,7 +141,8 @@ impl Namespace {
         self.revise(|key, promise| {
             let was_visible = promise.is_visible(key, &old, now);
             let forms = new.forms(key, now);
-            // An announcement has the times of stored rows, and a group is stored at the end of its interval.
+            // An announcement has the times of stored rows, and a group is stored at the end of its interval
+            // (guarantee T5).
             let stored_until = key.1 + if key.0.is_shadow() { INTERVAL_MAX } else { 0 };
             let is_announced =
                 |times: &RangeInclusive<i64>| *times.start() <= stored_until && key.1 <= *times.end();

@@ -1,0 +1,126 @@
+//! Decides from the faults that really occurred whether the cluster had to serve a request.
+//!
+//! It had to if the asked node ran, and a majority of each shard's copies worked and exchanged messages with that node.
+//! Nothing else excuses a failure: neither a fault of a minority, nor a move, nor a fault that has ended.
+
+use super::network::Machine;
+use super::world::World;
+use cluster_core::placement::{NodeId, Placement, ReplicaState};
+use cluster_core::view::View;
+use model::{Pressure, Replica, Shard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Time after its end for which a fault still counts.
+const RETURN_MS: u64 = 100;
+
+/// A part of the cluster that can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// Fails while it does not serve, is paused, lacks memory, or its disk keeps it from storing the newest placement.
+    Process(Machine),
+    /// The copies on a machine. They fail while its disk is full, stalled, failing or damaged.
+    Copies(Machine),
+    /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
+    Link(Machine, Machine),
+}
+
+/// The history of failures and placements.
+#[derive(Default)]
+pub struct Failures {
+    /// The last time at which each part was failing.
+    until_ms: BTreeMap<Part, u64>,
+    /// The placement of each epoch, with the last time at which it was the newest.
+    placements: BTreeMap<u64, (u64, Arc<View>)>,
+}
+
+impl Failures {
+    /// Records that `part` fails until `until_ms`.
+    pub fn note(&mut self, part: Part, until_ms: u64) {
+        let known = self.until_ms.entry(part).or_default();
+        *known = until_ms.max(*known);
+    }
+
+    fn has_failed(&self, part: Part, since_ms: u64) -> bool {
+        self.until_ms.get(&part).is_some_and(|until_ms| until_ms + RETURN_MS >= since_ms)
+    }
+}
+
+impl World {
+    /// Records the parts that are failing now. Lost messages, stalls and stops are recorded when they occur.
+    pub fn note_failures(&mut self) {
+        let now_ms = self.env.schedule.now_ms();
+        for (machine, slot) in self.slots.iter().enumerate() {
+            let process = slot.process.as_ref();
+            let serves = process.is_some_and(|process| {
+                process.server().is_some() && process.ledger().pressure() == Pressure::None
+            });
+            if !serves || self.is_paused(machine) {
+                self.env.failures.note(Part::Process(machine), now_ms);
+            }
+
+            let engine = process.and_then(|process| process.replica());
+            let is_impaired = engine.is_some_and(|engine| {
+                Replica::is_read_only(&**engine) || !Replica::damage(&**engine).is_empty()
+            });
+            if is_impaired || slot.disk.is_failing() {
+                self.env.failures.note(Part::Copies(machine), now_ms);
+            }
+
+            // A node stores each placement and deletion before it uses them.
+            let is_behind = process.and_then(|process| process.view()).zip(self.env.newest.as_ref());
+            let is_behind = is_behind.is_some_and(|(own, (_, newest))| own.epoch() < newest.epoch());
+            if is_behind && self.env.failures.has_failed(Part::Copies(machine), now_ms) {
+                self.env.failures.note(Part::Process(machine), now_ms);
+            }
+        }
+
+        if let Some((_, view)) = &self.env.newest {
+            self.env.failures.placements.insert(view.epoch(), (now_ms, view.clone()));
+        }
+    }
+
+    /// Returns whether the cluster had to serve a request to the machine `asked` that began at `since_ms` and ends now.
+    pub fn had_majority(&mut self, asked: Machine, since_ms: u64) -> bool {
+        self.note_failures();
+        let is_member = self.env.tenants[asked].is_some_and(|node| self.is_member(node));
+        if !is_member || self.env.failures.has_failed(Part::Process(asked), since_ms) {
+            return false;
+        }
+
+        let placements = self.env.failures.placements.values();
+        let mut used = placements.filter(|(until_ms, _)| until_ms + RETURN_MS >= since_ms);
+        used.all(|(_, view)| has_majorities(&view.placement, |node| self.has_answered(node, asked, since_ms)))
+    }
+
+    /// Returns whether every member could answer the machine `asked` from `since_ms` until now.
+    pub fn had_all_nodes(&mut self, asked: Machine, since_ms: u64) -> bool {
+        self.note_failures();
+        let members = self.env.newest.iter().flat_map(|(_, view)| view.nodes.keys());
+        { members }.all(|node| self.has_answered(*node, asked, since_ms))
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        self.env.newest.as_ref().is_some_and(|(_, view)| view.nodes.contains_key(&node))
+    }
+
+    fn has_answered(&self, node: NodeId, asked: Machine, since_ms: u64) -> bool {
+        let Some(home) = self.env.home(node).filter(|_| self.is_member(node)) else { return false };
+        let parts =
+            [Part::Process(home), Part::Copies(home), Part::Link(asked, home), Part::Link(home, asked)];
+        !parts.into_iter().any(|part| self.env.failures.has_failed(part, since_ms))
+    }
+}
+
+/// Returns whether `works` holds for a majority of each shard's copies, both before and after its move.
+fn has_majorities(placement: &Placement, works: impl Fn(NodeId) -> bool) -> bool {
+    let is_majority =
+        |copies: Vec<NodeId>| 2 * copies.iter().filter(|node| works(**node)).count() > copies.len();
+    (0..placement.shards().len()).flat_map(|shard| copies(placement, Shard(shard as u16))).all(is_majority)
+}
+
+/// Returns the nodes that hold a shard before its move, and those that hold it afterwards.
+pub fn copies(placement: &Placement, shard: Shard) -> [Vec<NodeId>; 2] {
+    let staying = placement.replicas(shard).iter().filter(|replica| replica.state != ReplicaState::Leaving);
+    [placement.old_replicas(shard), staying.map(|replica| replica.node).collect()]
+}
