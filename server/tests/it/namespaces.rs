@@ -8,6 +8,7 @@ use model::{Labels, namespace};
 use serde_json::{Value, json};
 use server::http::access::Access;
 use server::security::accounts::Role;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const DAY_MS: i64 = 86_400_000;
 const HEADER: &str = "X-Scope-OrgID";
@@ -459,6 +460,54 @@ fn a_namespace_at_its_limit_of_queries_delays_no_other_and_stops_only_its_own() 
         let stop = |name| node.post(&format!("/ns/{name}/api/v1/admin/queries/{id}/stop"), &[], b"").status;
         assert_eq!([stop("team-b"), stop("team-a")], [404, 204]);
         assert_eq!(answer.join().unwrap().status, 499);
+    });
+}
+
+#[test]
+fn a_namespace_that_takes_all_series_and_query_slots_fails_no_request_of_a_small_one() {
+    let node = fill(Node::with(&[
+        QUIET[0],
+        ("SARSEN_LIMITS_SERIES_MAX", "2000"),
+        ("SARSEN_LIMITS_QUERY_CONCURRENCY_MAX", "2"),
+    ]));
+
+    // No namespace has limits of its own. Many small metrics also take the reserve that an explosion cannot.
+    let flood: String = (0..3_000).map(|number| format!("flood_{number} 1\n")).collect();
+    // The large namespace is then refused even the few series that the small one will write.
+    for text in [flood, numbered("m", 0..4)] {
+        let refusal = import(&node, "team-a", &text);
+        assert!(refusal.status == 400 && refusal.text().contains("series_max"), "{}", refusal.text());
+    }
+
+    let slow = "query=mad_over_time(vector(time())[1d:1s])&start=1000000&end=1010000&step=1";
+    let is_flooding = AtomicBool::new(true);
+    let running = || node.get("/ns/team-a/api/v1/status/queries").json()["data"]["running"].take();
+    std::thread::scope(|scope| {
+        let flooders = [(); 4].map(|()| {
+            scope.spawn(|| {
+                while is_flooding.load(Relaxed) {
+                    node.post("/ns/team-a/api/v1/query_range", &[], slow.as_bytes());
+                }
+            })
+        });
+        let small = scope.spawn(|| {
+            until("the slots are taken", || (running().as_array()?.len() >= 2).then_some(()));
+            for round in 1..=5 {
+                store(&node, "team-b", &numbered("m", 0..4 * round));
+                assert_eq!(values(&node, "team-b", "count(m)"), [(4 * round).to_string()]);
+            }
+        });
+        let outcome = small.join();
+
+        // The flood must end even after a failure, or the scope would wait for it.
+        is_flooding.store(false, Relaxed);
+        until("the flood has ended", || {
+            for query in running().as_array()? {
+                node.post(&format!("/ns/team-a/api/v1/admin/queries/{}/stop", query["id"]), &[], b"");
+            }
+            flooders.iter().all(|flooder| flooder.is_finished()).then_some(())
+        });
+        assert!(outcome.is_ok(), "a request of the small namespace has failed");
     });
 }
 

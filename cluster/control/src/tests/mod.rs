@@ -2,6 +2,7 @@
 
 mod jobs;
 mod network;
+mod overload;
 mod suspicion;
 
 use super::*;
