@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The history selects the rotating tests, and has the earlier releases.
+          # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
@@ -35,7 +35,8 @@ jobs:
           apt-get update && apt-get install --yes iproute2 python3-pip xfsprogs
       - if: github.event_name != 'schedule'
         run: .ci/run
-      - if: github.event_name == 'schedule'
+      # The full tier runs nightly, and before the packages of a release are made.
+      - if: github.event_name == 'schedule' || github.ref_type == 'tag'
         run: cargo xtask test --full
       - run: cargo xtask deny
 

@@ -92,10 +92,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     let listed = tests.len();
     if !options.full && name.is_none() {
-        let turn = tiers::turn();
-        tests = tiers::default_tier(tests, is_whole.then_some(turn));
-        environment.set("CRASH_SHARE", tiers::crash_share(turn));
-        tiers::sim_share(turn).for_each(|(name, value)| environment.set(name, value.to_string()));
+        tests.retain(tiers::is_default);
+        environment.set("SIM_SEEDS", std::env::var_os("SIM_SEEDS").unwrap_or(tiers::SIM_SEEDS.into()));
     } else {
         environment.set("NEXTEST_PROFILE", "full");
         environment.set("CRASH_SHARE", std::env::var_os("CRASH_SHARE").unwrap_or("0/1".into()));
