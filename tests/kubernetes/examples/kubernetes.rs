@@ -9,6 +9,7 @@
 
 use anyhow::{Context, Result};
 use kubernetes::nodes::{Kubernetes, Parameters};
+use kubernetes::{OPERATOR_RELEASE_IMAGE, RELEASE_IMAGE};
 use std::process::{Command, ExitCode};
 use tests::process::{binary, operator_binary};
 
@@ -20,10 +21,10 @@ fn main() -> Result<ExitCode> {
     let dir = tempfile::tempdir().context("making a temporary folder")?;
     tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
     let programs = [
-        ("sarsen:0.4.0", binary()),
+        (RELEASE_IMAGE, binary()),
         ("sarsen:1", binary()),
         ("sarsen:2", binary()),
-        ("sarsen-operator:0.4.0", operator_binary()),
+        (OPERATOR_RELEASE_IMAGE, operator_binary()),
         ("sarsen-operator:2", operator_binary()),
     ];
     let images = programs.map(|(image, program)| (image.to_owned(), program)).into();

@@ -18,6 +18,11 @@ pub mod kubectl;
 pub mod nodes;
 pub mod service;
 
+/// The database's image, as the manual and the sample manifest name it.
+pub const RELEASE_IMAGE: &str = concat!("sarsen:", env!("CARGO_PKG_VERSION"));
+/// The operator's image, as its manifests name it.
+pub const OPERATOR_RELEASE_IMAGE: &str = concat!("sarsen-operator:", env!("CARGO_PKG_VERSION"));
+
 #[cfg(test)]
 mod machines;
 #[cfg(test)]

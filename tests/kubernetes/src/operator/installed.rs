@@ -6,6 +6,7 @@
 use super::*;
 use crate::kubectl::kubectl;
 use crate::nodes::Disk;
+use crate::{OPERATOR_RELEASE_IMAGE, RELEASE_IMAGE};
 use tests::manual::{Page, Terminal};
 use tests::namespaces::inside;
 
@@ -18,8 +19,8 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
     let images = [
-        ("sarsen:0.4.0", binary()),
-        ("sarsen-operator:0.4.0", operator_binary()),
+        (RELEASE_IMAGE, binary()),
+        (OPERATOR_RELEASE_IMAGE, operator_binary()),
         ("sarsen-operator:next", operator_binary()),
     ];
     let images = images.map(|(image, program)| (image.to_owned(), program)).into();

@@ -1,6 +1,7 @@
 //! The kubectl output that a user sees after applying the sample manifest.
 
 use super::*;
+use crate::RELEASE_IMAGE;
 use crate::kubectl::kubectl;
 use regex::Regex;
 use tests::namespaces::inside;
@@ -23,13 +24,16 @@ impl Case {
 
 fn mask_variable_parts(text: &str) -> String {
     let mut text = text.to_owned();
+    let version = format!(r"\b{}\b", regex::escape(env!("CARGO_PKG_VERSION")));
     for (pattern, with) in [
+        (version.as_str(), "X.Y.Z"),
         (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID"),
         (r"\b[0-9a-f]{32}\b", "ID"),
         (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME"),
         (r"(Resource Version|Placement Epoch): +\d+", "$1:  N"),
         (r"\b(\d+[hms])+\b", "AGE"),
-        // Normalize the padding after a masked age, because it depends on the original value.
+        // Normalize the padding after a masked value, because it depends on the original's length.
+        (r"X\.Y\.Z {2,}", "X.Y.Z     "),
         (r"AGE {2,}", "AGE   "),
     ] {
         text = Regex::new(pattern).expect("a pattern").replace_all(&text, with).into_owned();
@@ -41,7 +45,8 @@ fn mask_variable_parts(text: &str) -> String {
 #[test]
 fn every_form_of_an_age_is_masked() {
     for age in ["59s", "2m59s", "3m", "12m", "3h1m"] {
-        assert_eq!(mask_variable_parts(&format!("0.4.0   {age:5}   ready")), "0.4.0   AGE   ready\n");
+        let line = format!("{}   {age:5}   ready", env!("CARGO_PKG_VERSION"));
+        assert_eq!(mask_variable_parts(&line), "X.Y.Z     AGE   ready\n");
     }
 }
 
@@ -73,7 +78,7 @@ fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
         text if text.contains("there are a, b, c: correct topology.values") => Ok(()),
         text => Err(text),
     });
-    let mut corrected = sample.replace("sarsen:0.4.0", "sarsen:1");
+    let mut corrected = sample.replace(RELEASE_IMAGE, "sarsen:1");
     for zone in ["a", "b", "c"] {
         corrected = corrected.replace(&format!("zone-{zone}"), zone);
     }

@@ -87,7 +87,7 @@ impl Fleet {
                     true => ("ready", json!(id(&cluster))),
                     false => ("waiting", Value::Null),
                 };
-                (200, json!({"state": state, "cluster": id, "version": "0.4.0"}))
+                (200, json!({"state": state, "cluster": id, "version": env!("CARGO_PKG_VERSION")}))
             }
             _ => match created.get_mut(&cluster) {
                 None => (503, Value::Null),
