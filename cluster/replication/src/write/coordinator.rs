@@ -461,16 +461,6 @@ impl Coordinator {
         self.newer_epoch
     }
 
-    /// Returns whether some shard's quorum depends on a pending node that `is_sick`.
-    pub fn depends_on(&self, is_sick: impl Fn(NodeId) -> bool) -> bool {
-        self.shards.iter().any(|shard| {
-            !shard.quorum.is_possible(|node| match shard.copy(node) {
-                Some(Progress::Waiting) => is_sick(node),
-                copy => copy == Some(Progress::Failed),
-            })
-        })
-    }
-
     /// Returns the quorum status. Once it leaves [`Verdict::Waiting`] it is final, except that more shards may become
     /// unavailable.
     pub fn verdict(&self) -> Verdict {

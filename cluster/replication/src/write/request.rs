@@ -250,17 +250,10 @@ impl PieceWrite {
         }
     }
 
-    /// Restarts if this node has reached the epoch that a replica reported, and the current attempt has failed or would
-    /// wait for a sick replica.
+    /// Restarts if this node has reached the epoch that a replica reported. The remaining replicas could still complete
+    /// the current attempt, but one of them may have just failed, and waiting for it would use up the timeout.
     pub fn on_view(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
-        let view = &conditions.view;
-        let is_hopeless = match (self.stage, &self.destination) {
-            (PieceStage::Sent, Destination::Replicas(coordinator)) if self.awaits_view() => {
-                coordinator.depends_on(|node| !view.is_prompt(node))
-            }
-            (stage, _) => stage == PieceStage::Awaiting,
-        };
-        if self.newer_epoch().is_some_and(|epoch| epoch <= view.epoch()) && is_hopeless {
+        if self.awaits_view() && self.newer_epoch().is_some_and(|epoch| epoch <= conditions.view.epoch()) {
             self.restart(conditions, effects);
         }
     }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::rows::Limits;
 use bytes::Bytes;
+use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::{Consistency, WriteQuorum};
 use cluster_core::view::{Departed, View};
@@ -491,6 +492,32 @@ fn a_replica_that_has_not_heard_of_the_placement_is_asked_again_and_a_newer_one_
     request.frames.retain(|(to, _)| *to == NodeId(2));
     cluster.settle(&mut request);
     assert_eq!(request.coordinator.verdict(), acknowledged());
+}
+
+#[test]
+fn write_restarts_under_a_newer_placement_without_waiting_for_a_silent_replica() {
+    let cluster = Cluster::new(3, 3);
+    let old = Arc::new(View { has_data: true, ..View::clone(&cluster.nodes[&ME].view) });
+    let new = Arc::new(View { placement: old.placement.change(&[]).unwrap(), ..View::clone(&old) });
+    let mut rows = Batch::clone(&batch(&[(labels("up", &[]), vec![(1, 1.0)])]));
+    rows.series[0].checked = true;
+
+    let now = Now::at(0);
+    let mut effects = Vec::new();
+    let options = cluster.options(Consistency::Majority);
+    let mut write = ClientWrite::begin(options, &Arc::new(rows), None, old, now, &mut effects);
+    let Some(Effect::Append(first)) = effects.pop() else { panic!("the write does not begin") };
+    let (summary, _) = AppendSummary::split(write.append(first, cluster.replica(1)).unwrap());
+    write.step(now, Event::Appended(first, Ok(summary)), &mut effects);
+    write.step(now, Event::Durable(first, Ok(())), &mut effects);
+
+    // Node 3 never answers, although the view still has it as healthy.
+    effects.clear();
+    let stale = Reply::StaleEpoch { epoch: new.epoch() }.encode(1);
+    write.step(now, Event::Reply(first, NodeId(2), stale.into()), &mut effects);
+    assert!(effects.is_empty() && write.awaits_view());
+    write.step(now, Event::ViewChanged(new), &mut effects);
+    assert!(matches!(effects[..], [Effect::Append(second)] if second != first), "{effects:?}");
 }
 
 #[test]
