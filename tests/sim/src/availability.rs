@@ -3,16 +3,23 @@
 //! It had to if the asked node ran, and a majority of each shard's copies worked and exchanged messages with that node.
 //! Nothing else excuses a failure: neither a fault of a minority, nor a move, nor a fault that has ended.
 
+use super::checks::Check;
+use super::clients::Attempt;
 use super::network::Machine;
 use super::world::World;
 use cluster_core::placement::{NodeId, Placement, ReplicaState};
 use cluster_core::view::View;
-use model::{Pressure, Replica, Shard};
+use model::{Busy, Pressure, Replica, Shard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Interval between inspections of the processes and disks.
+const INSPECT_MS: u64 = 50;
 /// Time after its end for which a fault still counts.
-const RETURN_MS: u64 = 100;
+const RETURN_MS: u64 = 2 * INSPECT_MS;
+
+/// Time in which the nodes learn and store a new placement. Until then, the previous one counts too.
+const PLACEMENT_MS: u64 = 1_000;
 
 /// A part of the cluster that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +35,8 @@ pub enum Part {
 /// The history of failures and placements.
 #[derive(Default)]
 pub struct Failures {
+    /// The time at which the processes and disks were last inspected.
+    inspected_ms: u64,
     /// The last time at which each part was failing.
     until_ms: BTreeMap<Part, u64>,
     /// The placement of each epoch, with the last time at which it was the newest.
@@ -47,14 +56,33 @@ impl Failures {
 }
 
 impl World {
+    /// Inspects the processes and disks if that is due.
+    pub(crate) fn watch_failures(&mut self) {
+        if self.env.schedule.now_ms() >= self.env.failures.inspected_ms + INSPECT_MS {
+            self.note_failures();
+        }
+    }
+
+    /// Checks that a client's request has failed for one of the reasons that guarantee F9 allows.
+    pub(crate) fn check_failure(&mut self, attempt: &Attempt, why: &str) {
+        let is_first = [Busy::NoLeaderForFirstWrite, Busy::NoLeaderForFirstRead].map(|busy| busy.to_string());
+        let is_allowed =
+            is_first.iter().any(|refusal| why.contains(refusal)) || self.env.swarm.capacities.explain(why);
+        let Attempt { machine, since_ms } = *attempt;
+        if !is_allowed && self.had_majority(machine, since_ms) {
+            let message = format!("{machine} had a majority since {since_ms} ms, and answers: {why}");
+            self.env.violated(Check::Availability, message);
+        }
+    }
+
     /// Records the parts that are failing now. Lost messages, stalls and stops are recorded when they occur.
-    pub fn note_failures(&mut self) {
+    fn note_failures(&mut self) {
         let now_ms = self.env.schedule.now_ms();
+        self.env.failures.inspected_ms = now_ms;
         for (machine, slot) in self.slots.iter().enumerate() {
             let process = slot.process.as_ref();
-            let serves = process.is_some_and(|process| {
-                process.server().is_some() && process.ledger().pressure() == Pressure::None
-            });
+            let serves = process
+                .is_some_and(|process| process.serves() && process.ledger().pressure() == Pressure::None);
             if !serves || self.is_paused(machine) {
                 self.env.failures.note(Part::Process(machine), now_ms);
             }
@@ -89,7 +117,7 @@ impl World {
         }
 
         let placements = self.env.failures.placements.values();
-        let mut used = placements.filter(|(until_ms, _)| until_ms + RETURN_MS >= since_ms);
+        let mut used = placements.filter(|(until_ms, _)| until_ms + PLACEMENT_MS >= since_ms);
         used.all(|(_, view)| has_majorities(&view.placement, |node| self.has_answered(node, asked, since_ms)))
     }
 

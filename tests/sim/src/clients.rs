@@ -104,6 +104,13 @@ pub struct Operation {
     pub since_ms: u64,
 }
 
+/// The place and the time at which a request was sent.
+#[derive(Clone, Copy, Default)]
+pub struct Attempt {
+    pub machine: Machine,
+    pub since_ms: u64,
+}
+
 pub struct Client {
     /// Whether the client is a writer rather than a reader.
     writes: bool,
@@ -111,6 +118,7 @@ pub struct Client {
     pending: Option<ClientRequest>,
     /// Number of the current attempt. Responses to other attempts are ignored.
     number: u64,
+    attempt: Attempt,
     since_ms: u64,
     /// Number of attempts of the pending request.
     tries: u64,
@@ -133,7 +141,14 @@ pub struct Clients {
 impl Clients {
     /// Creates the writers and readers that `work` specifies.
     pub fn new(work: Work, rng: Random) -> Clients {
-        let client = |writes| Client { writes, pending: None, number: 0, since_ms: 0, tries: 0 };
+        let client = |writes| Client {
+            writes,
+            pending: None,
+            number: 0,
+            attempt: Attempt::default(),
+            since_ms: 0,
+            tries: 0,
+        };
         let all = (0..work.writers + work.readers).map(|n| client(n < work.writers)).collect();
         Clients { work, rng, all, operations: 0, newest: EPOCH_MS, stopped: false, done: 0, failed: 0 }
     }
@@ -188,9 +203,18 @@ impl Clients {
         let machine = *self.rng.pick(machines);
         let new = &mut self.all[client];
         new.number = self.operations;
+        new.attempt = Attempt { machine, since_ms: now_ms };
         new.tries += 1;
         let request = new.pending.clone().expect("BUG: a client has no operation");
         Some((machine, Operation { client, number: new.number, request, since_ms: now_ms }))
+    }
+
+    /// Returns the attempt `number` of a client, if it is still running and reads or writes samples.
+    pub fn data_attempt(&self, client: usize, number: u64) -> Option<Attempt> {
+        use ClientRequest::*;
+        let client = &self.all[client];
+        let is_for_data = matches!(client.pending, Some(Write { .. } | Read { .. } | Look { .. } | Query(_)));
+        (is_for_data && client.number == number).then_some(client.attempt)
     }
 
     /// Handles a response or timeout, and returns the delay before the client's next attempt. Returns `None` if the

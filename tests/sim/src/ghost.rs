@@ -6,9 +6,9 @@ use super::values::{Values, rows};
 use crate::capacity::Buffer;
 use model::value::Value;
 use model::{
-    AppendOptions, Appended, Batch, Busy, Damage, Deletion, Digest, Error, Exemplar, Forgotten, LabelQuery,
-    Labels, Limited, Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId, SeriesKey,
-    SeriesSet, Shard, ShardSet, Sink, Source, TimeRange,
+    AppendOptions, Appended, Batch, BatchSeries, Busy, Damage, Deletion, Digest, Error, Exemplar, Forgotten,
+    LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Samples, SealedBlocks, Selection, SeriesId,
+    SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source, TimeRange,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,8 @@ struct Shards {
     /// Deletions that failed or were interrupted. A start may replay them, also on rows that were written since.
     unfinished: Vec<Arc<Deletion>>,
     /// The rows on the disk at the last start, if the engine could not read them. A write that was not committed, and a
-    /// copy that failed after its file was complete, first appear there.
+    /// copy that failed after its file was complete, first appear there. Also the rows that a refused append may have
+    /// stored while the disk could not be read.
     unread: Rows,
     /// Rows whose loss was allowed (see [`Owed`]) and that have not become durable again. Other replicas may
     /// acknowledge them later.
@@ -67,9 +68,7 @@ impl Ghost {
     fn keep(&self, rows: impl IntoIterator<Item = (SeriesId, i64, Value)>) {
         let (mut known, mut shards) = (self.0.lock(), self.1.lock());
         for (id, t, value) in rows {
-            let there = known.entry((id, t)).or_insert_with(|| value.clone());
-            if value.cmp_conflict(there).is_ge() {
-                *there = value;
+            if merge(&mut known, (id, t), value) {
                 shards.excused.remove(&(id, t));
                 shards.repaired.remove(&(id, t));
             }
@@ -112,12 +111,34 @@ impl Ghosted {
         self.series.iter().any(|(known, _)| *known == id)
     }
 
-    fn note_refusal(&self, error: &Error) {
+    fn watch_refusal(&self, batch: &Batch, error: &Error) {
         match error {
             Error::Busy(Busy::LogBacklog) => self.host.note_full(Buffer::Log),
-            Error::Busy(Busy::HeadFull | Busy::Memory) => self.host.note_full(Buffer::Memory),
+            Error::Busy(Busy::HeadFull | Busy::Memory) => {
+                self.host.note_full(Buffer::Memory);
+                // Only the series that need more memory are refused, and the error does not name them.
+                batch.series.iter().for_each(|series| self.watch_stored(batch, series));
+            }
             _ => {}
         }
+    }
+
+    /// Records the rows of a refused append that the engine has stored anyway.
+    fn watch_stored(&self, batch: &Batch, series: &BatchSeries) {
+        let times = rows_of(batch, series).map(|(_, t, _)| TimeRange::new(t, t));
+        let Some(range) = times.reduce(TimeRange::hull).filter(|_| self.is_watched(series.id)) else {
+            return;
+        };
+
+        let mut stored = Batch::default();
+        let shard = series.id.shard(self.engine.shards());
+        if self.engine.export(shard, range, &[series.id], usize::MAX, &mut stored).is_ok() {
+            self.pending.lock().extend(stored.series.iter().flat_map(|series| rows_of(&stored, series)));
+        } else {
+            let unread = &mut self.ghost.1.lock().unread;
+            rows_of(batch, series).for_each(|(id, t, value)| _ = merge(unread, (id, t), value));
+        }
+        self.host.later(Process::sync_soon);
     }
 
     fn watch(&self, batch: &Batch, only: Option<&[u32]>, appended: &Appended) {
@@ -131,14 +152,7 @@ impl Ghosted {
             if refused || appended.unknown.contains(&index) || !self.is_watched(series.id) {
                 continue;
             }
-            pending.extend(series.floats().map(|row| {
-                (series.id, batch.timestamps[row], Value::Float(f64::from_bits(batch.values[row])))
-            }));
-            pending.extend(
-                batch.histograms[series.histograms()]
-                    .iter()
-                    .map(|row| (series.id, row.timestamp, Value::Histogram(Arc::new(row.histogram.clone())))),
-            );
+            pending.extend(rows_of(batch, series));
         }
         drop(pending);
         if self.has_unknown_rows.load(Relaxed) {
@@ -279,12 +293,30 @@ impl Ghosted {
     }
 }
 
+/// Adds a row unless `rows` has a value that wins over it. Returns whether `rows` now has this value.
+fn merge(rows: &mut Rows, key: (SeriesId, i64), value: Value) -> bool {
+    let wins = rows.get(&key).is_none_or(|there| value.cmp_conflict(there).is_ge());
+    if wins {
+        rows.insert(key, value);
+    }
+    wins
+}
+
+fn rows_of(batch: &Batch, series: &BatchSeries) -> impl Iterator<Item = (SeriesId, i64, Value)> {
+    let floats =
+        series.floats().map(|row| (batch.timestamps[row], Value::Float(f64::from_bits(batch.values[row]))));
+    let histograms = batch.histograms[series.histograms()].iter();
+    let histograms = histograms.map(|row| (row.timestamp, Value::Histogram(Arc::new(row.histogram.clone()))));
+    floats.chain(histograms).map(|(t, value)| (series.id, t, value))
+}
+
 impl Sink for Ghosted {
     fn key(&self) -> SeriesKey {
         self.engine.key()
     }
     fn append(&self, batch: &Arc<Batch>, options: AppendOptions<'_>) -> Result<Appended, Error> {
-        let appended = self.engine.append(batch, options).inspect_err(|error| self.note_refusal(error))?;
+        let appended =
+            self.engine.append(batch, options).inspect_err(|error| self.watch_refusal(batch, error))?;
         self.watch(batch, options.only, &appended);
         Ok(appended)
     }

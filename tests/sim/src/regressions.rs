@@ -129,4 +129,10 @@ pub const ALL: &[Regression] = &[
     ("damage is not repaired without the replica that is being dropped", 22_419_545_568),
     // The leader took it for dead, and the nodes that still heard it kept it from being declared lost.
     ("a node that can only call is emptied although it sends no heartbeats", 26_022_198_633),
+    // One replica had the next placement, and the write waited until its deadline for another that was just cut off.
+    ("a write does not wait for a silent replica under an old placement", 3_000_341),
+    // The simulator took an append that was refused for lack of memory as if it had stored nothing.
+    ("an append without memory for its new series stores the others", 22_003_000_020),
+    // The simulator expected a node to start although it had never received the log of the control plane.
+    ("a node that has only just joined is no remaining copy", 20_001_000_058),
 ];

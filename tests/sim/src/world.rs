@@ -408,6 +408,7 @@ impl World {
         while self.env.violation.is_none()
             && let Some(event) = self.env.schedule.next_before(end_ms)
         {
+            self.watch_failures();
             self.happen(*event);
         }
     }
@@ -498,6 +499,11 @@ impl World {
             }
             Event::Answered { client: OPERATOR, number, answer } => self.tell_operator(number, &answer),
             Event::Answered { client, number, answer } => {
+                if let (Answer::Failed(why), Some(attempt)) =
+                    (&answer, self.clients.data_attempt(client, number))
+                {
+                    self.check_failure(&attempt, why);
+                }
                 if let Some(pause) = self.clients.answered(client, number, &answer) {
                     self.env.note(format_args!("{client}/{number} is told {answer:?}"));
                     self.env.schedule.after(pause, Event::Turn(client));

@@ -69,6 +69,8 @@ pub enum Check {
     Notifications,
     /// Another node evaluates the rules of one that has failed.
     Takeover,
+    /// A request succeeds if its node runs and reaches a majority.
+    Availability,
     /// Clients get answers after the faults end.
     Liveness,
     /// Views, placement and digests converge after the faults end.

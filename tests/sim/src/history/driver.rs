@@ -381,7 +381,6 @@ impl Driver {
             if self.world.processes().any(|(_, process)| process.clock().doubt().is_some()) {
                 self.doubted_at = self.now();
             }
-            self.world.note_failures();
             if self.world.env.schedule.now_ms() <= self.faults_end_ms || self.is_moving() {
                 self.disturb();
             }

@@ -57,6 +57,7 @@ pub struct Program {
     other_memory: Reservation,
     /// The database, in the scenarios that have one.
     server: Option<Rc<Server>>,
+    is_stopping: bool,
     stopped: Option<String>,
 }
 
@@ -152,6 +153,7 @@ impl Process {
             clock,
             engine: None,
             node: None,
+            is_stopping: false,
             stopped: None,
         };
         let mut process = Process::new(out, program);
@@ -222,6 +224,7 @@ impl Process {
     pub fn terminate(&mut self) {
         let (host, Some(node)) = (self.host.clone(), self.program.node.clone()) else { return };
         let server = self.program.server.take();
+        self.program.is_stopping = true;
         self.spawn(async move {
             node.leave().await;
             if let Some(server) = server {
@@ -234,6 +237,11 @@ impl Process {
                     Some(format!("stopped on request, and closed its data: {closed:?}"));
             });
         });
+    }
+
+    /// Returns whether the process has started to serve, and was not told to stop.
+    pub fn serves(&self) -> bool {
+        self.program.node.is_some() && !self.program.is_stopping
     }
 
     /// Returns the reason if the process has stopped.
