@@ -215,6 +215,13 @@ struct Pending {
     open: bool,
 }
 
+impl Pending {
+    /// Returns the time at which the replica has been silent for half of the time that was left.
+    fn overdue_ms(&self, deadline_ms: u64) -> u64 {
+        self.heard_ms.midpoint(deadline_ms)
+    }
+}
+
 /// Replica selection and quorum counting for one read attempt. See the module documentation.
 pub struct Coordinator {
     me: NodeId,
@@ -222,7 +229,8 @@ pub struct Coordinator {
     names: BTreeMap<NodeId, String>,
     /// Nodes that answer without delay.
     well: BTreeSet<NodeId>,
-    /// This node, if its disk is slow or failing. It is no hedge, because a query that has begun to read it cannot turn back.
+    /// This node, if its disk is slow or failing. It is no hedge until a peer is [overdue](Pending::overdue_ms), because a
+    /// query that has begun to read it cannot turn back.
     last_resort: Option<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
@@ -308,6 +316,9 @@ impl Coordinator {
                 self.failed(number as u32, &FailureReason::TimedOut);
             } else if ask.open && now_ms >= ask.heard_ms.saturating_add(ask.patience_ms) {
                 ask.slow = true;
+                if now_ms >= ask.overdue_ms(self.plan.deadline_ms) {
+                    self.last_resort = None;
+                }
             }
         }
 
@@ -348,6 +359,7 @@ impl Coordinator {
     pub fn wake_at_ms(&self) -> Option<u64> {
         let open = self.asks.iter().filter(|ask| ask.open);
         open.map(|ask| match ask.slow {
+            true if self.last_resort.is_some() => ask.overdue_ms(self.plan.deadline_ms),
             true => self.plan.deadline_ms,
             false => self.plan.deadline_ms.min(ask.heard_ms.saturating_add(ask.patience_ms)),
         })

@@ -3,7 +3,7 @@
 use super::*;
 use crate::read::coordinator::{Coordinator, Event as ReadEvent, Mode, Outcome, ReplicaRead};
 use crate::read::wire::{Chunk, VERSION};
-use model::Damage;
+use model::{Damage, ShardSet};
 
 /// Creates three replicas. The local one lacks one sample of series 1, and all of series 2.
 fn world() -> World {
@@ -239,6 +239,21 @@ fn a_slow_local_disk_is_read_only_if_the_majority_needs_it() {
     assert!(select.step(60, Event::Tick).is_empty(), "the peers are only late");
     let effects = select.step(61, Event::Failed { number: 0, why: "the connection ended".into() });
     assert!(matches!(effects[..], [Effect::Own(_)]), "{effects:?}");
+}
+
+#[test]
+fn slow_local_disk_replaces_a_peer_that_is_silent_for_half_of_the_time() {
+    let mut world = World::new(3, 3, 1);
+    world.view.nodes.get_mut(&ME).unwrap().verdict.problems.insert(cluster_core::health::Problem::SlowDisk);
+    let mut coordinator = Coordinator::new(&world.view, &ShardSet::all(1), world.plan());
+    assert_eq!(coordinator.step(0, ReadEvent::Tick).len(), 2);
+
+    let answer = ReadEvent::Answered { number: 0, shards: ShardSet::all(1), refused: Vec::new() };
+    assert_eq!(coordinator.step(60, answer), []);
+    assert_eq!(coordinator.wake_at_ms(), Some(500));
+    let asks = coordinator.step(500, ReadEvent::Tick);
+    assert_eq!(Vec::from_iter(asks.iter().map(|ask| ask.node)), [ME]);
+    assert_eq!(coordinator.wake_at_ms(), Some(500 + 500 / 3));
 }
 
 #[test]
