@@ -4,7 +4,7 @@ use crate::inputs::Inputs;
 use crate::notification::{LIFETIME_MS, RESEND_MS};
 use crate::report::{GroupReport, RuleReport};
 use crate::schedule::{Cause, Decision, Schedule};
-use crate::state::{RETRY_MS, State};
+use crate::state::{RETRY_MS, State, TAKEOVER_MAX_MS, TAKEOVER_MIN_MS};
 use crate::stored::{self, CLOCK_SKEW_MS, Checkpoint};
 use crate::turn::{Kind, RuleState, Written};
 use crate::{Ending, Failure, Group, Host, Notification, Role, template};
@@ -164,7 +164,7 @@ impl Runner {
     /// Returns the time from which the standby evaluates, unless the owner has made progress.
     fn takeover_ms(&self) -> i64 {
         plant!(SkipTakeover, return i64::MAX);
-        self.turn_due_ms() + self.group.interval_ms.clamp(15_000, 60_000)
+        self.turn_due_ms() + self.group.interval_ms.clamp(TAKEOVER_MIN_MS, TAKEOVER_MAX_MS)
     }
 
     /// Evaluates the oldest turn that is due, unless it is postponed or another node has done so.
@@ -227,6 +227,10 @@ impl Runner {
             let recordable_ms = self.recordable_ms(host, cause, &inputs);
             self.evaluate(host, next_ms, current_ms, recordable_ms).await;
         }
+        if let (Some(state), Some(progress)) = (&mut self.state, self.progress) {
+            state.adopt_resolutions(host, &self.group, progress.turn_ms).await;
+        }
+
         let now_ms = host.now_ms();
         plant!(SkipFence, let began_ms = now_ms);
         if now_ms - began_ms >= FENCE_MS {

@@ -1,12 +1,17 @@
 //! The state of a group on the node that evaluates it, and the turns that advance it.
 
+use crate::stored::Checkpoint;
 use crate::turn::{self, Kind, Outcome, RuleState};
 use crate::{Counts, Failure, Group, Host, Rule, stored};
+use model::Labels;
 use planted::plant;
 use std::collections::BTreeSet;
 
 /// Minimum delay before a retry.
 pub const RETRY_MS: i64 = 2_000;
+/// Minimum and maximum time by which a turn is overdue when the standby evaluates it.
+pub const TAKEOVER_MIN_MS: i64 = 15_000;
+pub const TAKEOVER_MAX_MS: i64 = 60_000;
 /// Maximum delay before the retry of a turn that has failed.
 const RETRY_MAX_MS: i64 = 480_000;
 /// Maximum time for which missed turns delay the current one.
@@ -41,6 +46,26 @@ impl State {
         if group.rules.iter().zip(&self.rules).any(has_failed) {
             let stored = stored::read_alerts(host, group, turn_ms).await.unwrap_or_default();
             self.rules.iter_mut().zip(stored).for_each(|(rule, alerts)| rule.alerts.adopt(alerts));
+        }
+    }
+
+    /// Adopts the resolutions that another node has stored, while this node cannot store its own turns.
+    ///
+    /// The standby then evaluates too, but always an earlier turn than `turn_ms`, the last one of this node. Its checkpoint
+    /// therefore never replaces this state, whose next resend would reopen the alerts that the standby has resolved.
+    pub async fn adopt_resolutions(&mut self, host: &impl Host, group: &Group, turn_ms: i64) {
+        if self.is_stored {
+            return;
+        }
+
+        let from_ms = turn_ms - 2 * group.interval_ms - TAKEOVER_MAX_MS;
+        let Ok(Some(checkpoint)) = Checkpoint::read(host, group, from_ms, turn_ms).await else { return };
+        let stored = stored::read_alerts(host, group, checkpoint.turn_ms).await.unwrap_or_default();
+        for (rule, mut alerts) in self.rules.iter_mut().zip(stored) {
+            // The other changes are older than this node's own.
+            let is_known = |labels: &Labels| rule.alerts.0.contains_key(labels);
+            alerts.0.retain(|labels, alert| alert.resolved_ms.is_some() && is_known(labels));
+            rule.alerts.adopt(alerts);
         }
     }
 

@@ -3,7 +3,7 @@
 use super::bench::{Bench, check};
 use super::store::{labels, ready};
 use crate::schedule::Cause;
-use crate::{Read, Role, Runner};
+use crate::{Notification, Read, Role, Runner};
 use database::Arrivals;
 use std::ops::Range;
 
@@ -291,6 +291,30 @@ fn a_failing_input_delays_resolutions_within_the_bound_but_no_page() {
         }
         bench.run(4);
         assert_eq!(firing(bench), [0, 0, 1]);
+    });
+}
+
+#[test]
+fn owner_that_cannot_write_does_not_reopen_an_alert_that_the_standby_has_resolved() {
+    check("rules: [{record: r, expr: m}, {alert: High, expr: r}]", |bench| {
+        bench.load("m{i='a'}", "1 _ _ _");
+        bench.load("m{i='b'}", "1 1 1 1");
+        bench.run(0);
+
+        let mut standby = Runner::new(bench.group.clone(), bench.time(0));
+        for turn in 1..4 {
+            bench.sent();
+            bench.host.refuses_writes.set(true);
+            bench.run(turn);
+            let is_firing = |sent: &&Notification| sent.ends_ms > bench.time(turn) + 5;
+            let firing = bench.sent().iter().filter(is_firing).count();
+            assert_eq!(firing, if turn == 1 { 2 } else { 1 }, "turn {turn}");
+
+            // The standby evaluates a turn only after the owner has begun the next one.
+            bench.host.refuses_writes.set(false);
+            bench.host.now_ms.set(bench.time(turn + 1));
+            ready(standby.run(&bench.host, Role::Standby));
+        }
     });
 }
 

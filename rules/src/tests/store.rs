@@ -156,6 +156,8 @@ pub struct Memory {
     pub arrivals: RefCell<Arrivals>,
     /// Queries that contain this text, and writes of this metric, fail.
     pub broken: RefCell<Option<(&'static str, Failure)>>,
+    /// Whether all writes fail.
+    pub refuses_writes: Cell<bool>,
 }
 
 impl Memory {
@@ -169,6 +171,7 @@ impl Memory {
             sent,
             writes,
             broken,
+            refuses_writes: Cell::new(false),
             arrivals: RefCell::default(),
         }
     }
@@ -214,6 +217,10 @@ impl Host for Memory {
     fn renew(&self, _: Vec<String>, _: i64) {}
 
     async fn write(&self, samples: &[Sample]) -> Result<(), Failure> {
+        if self.refuses_writes.get() {
+            return Err(Failure::Temporary("too many writes".to_owned()));
+        }
+
         self.writes.set(self.writes.get() + 1);
         let put = |sample: &Sample| {
             self.check(sample.labels.metric_name().unwrap()).map(|()| self.store.borrow_mut().put(sample))
