@@ -1,7 +1,7 @@
 //! Decides from the faults that really occurred whether the cluster had to serve a request.
 //!
 //! It had to if the asked node ran, and a majority of each shard's copies worked and exchanged messages with that node.
-//! Nothing else excuses a failure: neither a fault of a minority, nor a move, nor a fault that has ended.
+//! A fault of a minority, a move, or a fault that has ended excuses no failure.
 
 use super::checks::Check;
 use super::clients::Attempt;
@@ -28,6 +28,8 @@ pub enum Part {
     Process(Machine),
     /// The copies on a machine. They fail while its disk is full, stalled, failing or damaged.
     Copies(Machine),
+    /// Fails while it is so far behind that current samples seem to come from the future.
+    Clock(Machine),
     /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
     Link(Machine, Machine),
 }
@@ -65,14 +67,21 @@ impl World {
 
     /// Checks that a client's request has failed for one of the reasons that guarantee F9 allows.
     pub(crate) fn check_failure(&mut self, attempt: &Attempt, why: &str) {
-        let is_first = [Busy::NoLeaderForFirstWrite, Busy::NoLeaderForFirstRead].map(|busy| busy.to_string());
-        let is_allowed =
-            is_first.iter().any(|refusal| why.contains(refusal)) || self.env.swarm.capacities.explain(why);
-        let Attempt { machine, since_ms } = *attempt;
-        if !is_allowed && self.had_majority(machine, since_ms) {
+        if !self.may_fail(attempt, why) {
+            let Attempt { machine, since_ms } = attempt;
             let message = format!("{machine} had a majority since {since_ms} ms, and answers: {why}");
             self.env.violated(Check::Availability, message);
         }
+    }
+
+    /// Returns whether guarantee F9 allows a request that ends now to fail with the error `why`.
+    pub fn may_fail(&mut self, &Attempt { machine, since_ms }: &Attempt, why: &str) -> bool {
+        let is = |busy: Busy| why.contains(&busy.to_string());
+        !self.had_majority(machine, since_ms)
+            || is(Busy::NoLeaderForFirstWrite)
+            || is(Busy::NoLeaderForFirstRead)
+            || is(Busy::ClockUncertain) && self.env.failures.has_failed(Part::Clock(machine), since_ms)
+            || self.env.swarm.capacities.explain(why)
     }
 
     /// Records the parts that are failing now. Lost messages, stalls and stops are recorded when they occur.
@@ -93,6 +102,10 @@ impl World {
             });
             if is_impaired || slot.disk.is_failing() {
                 self.env.failures.note(Part::Copies(machine), now_ms);
+            }
+
+            if slot.clock.is_behind() {
+                self.env.failures.note(Part::Clock(machine), now_ms);
             }
 
             // A node stores each placement and deletion before it uses them.

@@ -96,6 +96,7 @@ impl Capacities {
         let refusals = [
             (self.log_bytes, Busy::LogBacklog.to_string()),
             (self.calls, Busy::PeerQueueFull.to_string()),
+            (self.calls, "the queue to node".to_owned()),
             (self.proposals, ControlError::Busy.to_string()),
         ];
         refusals.iter().any(|(size, refusal)| size.is_some() && failure.contains(refusal))

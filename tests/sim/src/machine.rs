@@ -307,6 +307,11 @@ impl WallClock {
         self.off_ms.abs() > 86_400_000
     }
 
+    /// Returns whether the clock is behind by more than the nodes tolerate.
+    pub fn is_behind(&self) -> bool {
+        self.off_ms < -(crate::program::FUTURE_MS as i64 / 2)
+    }
+
     pub fn skip(&mut self, ms: u64) {
         self.skipped_ms += ms;
     }

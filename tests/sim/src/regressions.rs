@@ -135,4 +135,8 @@ pub const ALL: &[Regression] = &[
     ("an append without memory for its new series stores the others", 22_003_000_020),
     // The simulator expected a node to start although it had never received the log of the control plane.
     ("a node that has only just joined is no remaining copy", 20_001_000_058),
+    // The read avoided its slow local disk, and waited until its deadline for a peer that was just cut off.
+    ("a slow local disk replaces a silent peer", 20_004_000_067),
+    // The standby's checkpoints were always older than the turns that the owner could not store.
+    ("an owner that cannot write reopens no resolved alert", 10_004_000_027),
 ];

@@ -433,8 +433,8 @@ struct Machines {
     replication_factor: u8,
 }
 
-/// The memory budgets of the runs that have one.
-pub const MEMORY_BYTES: [u64; 2] = [4 << 20, 64 << 20];
+/// The memory budgets of the runs that have one. A flush alone needs 5 MiB, and maintenance gets a quarter.
+pub const MEMORY_BYTES: [u64; 2] = [24 << 20, 128 << 20];
 /// Thirty days, so that all samples look expired to a clock that is a year ahead.
 const RETENTION_MS: i64 = 30 * 86_400_000;
 /// A grace period longer than any run.

@@ -250,7 +250,7 @@ pub(crate) enum Role {
 /// A machine and its process.
 pub(crate) struct Slot {
     pub disk: Disk,
-    clock: WallClock,
+    pub clock: WallClock,
     pub role: Role,
     /// Whether the machine's first node has been started.
     pub entered: bool,

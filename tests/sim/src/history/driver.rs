@@ -17,7 +17,6 @@ use crate::swarm::{DiskWeather, NetworkWeather, Swarm};
 use crate::world::World;
 use cluster_control::ControlError;
 use cluster_core::view::View;
-use model::Busy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -74,8 +73,6 @@ pub(super) enum Failure {
     Throttled,
     /// The namespace was deleted, or a deletion or a horizon may have overtaken the call.
     Overtaken,
-    /// The memory budget is in use.
-    Memory,
     Unknown(String),
 }
 
@@ -102,7 +99,6 @@ impl From<database::Error> for Failure {
             Invalid(why) | NotFound(why) | Conflict(why) => Failure::Refused(why),
             Overloaded { key: "samples_per_second_max", .. } => Failure::Throttled,
             Overloaded { key: "unknown_namespace" | "busy", .. } => Failure::Overtaken,
-            Data(model::Error::Busy(Busy::Memory | Busy::HeadFull)) => Failure::Memory,
             Panicked | Query(_) => panic!("{error}"),
             error => Failure::Unknown(error.to_string()),
         }

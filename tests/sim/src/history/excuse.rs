@@ -5,8 +5,8 @@
 
 use super::Problem;
 use super::driver::{Driver, Failure};
+use crate::clients::Attempt;
 use crate::network::Machine;
-use crate::swarm::MEMORY_BYTES;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
@@ -26,12 +26,11 @@ macro_rules! excuses {
 }
 
 excuses! {
-    NoMajority: "design/guarantees.md" "A request succeeds if the asked node runs and reaches a majority of working copies of each shard",
+    Unavailability: "design/guarantees.md" "A request succeeds if the asked node runs and reaches a majority of working copies of each shard",
     StaleSettings: "design/guarantees.md" "A node that has missed a change uses the earlier settings, also in previews.",
     Throttling: "use/namespaces.md" "writes get 503 with `Retry-After`, and senders retry",
     Deletion: "operate/deletion.md" "A write of the deleted series that is in flight may get 503.",
     UnconfirmedClock: "design/guarantees.md" "those that summaries or rollups are about to replace need a leader",
-    Memory: "design/guarantees.md" "One that does not fit is refused",
     SplitAdmission: "operate/series-limit.md" "If one copy is down and the others disagree, the write gets 503",
     Age: "use/sending.md" "Sarsen accepts samples in any order and of any age within the retention.",
     SeriesLimit: "use/namespaces.md" "get 400, and the rest of the request is stored",
@@ -128,14 +127,10 @@ impl Driver {
     }
 
     /// Returns the excuse of a request that `began` at some time, and that the node `asked` has failed.
-    pub fn no_majority(&mut self, asked: Machine, began: i64) -> Option<Excuse> {
-        Excuse::NoMajority.when(!self.world.had_majority(asked, self.scheduled_ms(began)))
-    }
-
-    /// Returns the excuse of a request that was refused for lack of memory. Even one query can exceed the smallest budget.
-    pub fn small_budget(&self, failure: &Failure) -> Option<Excuse> {
-        Excuse::Memory
-            .when(matches!(failure, Failure::Memory) && self.cluster.memory == Some(MEMORY_BYTES[0]))
+    pub fn unavailability(&mut self, asked: Machine, began: i64, failure: &Failure) -> Option<Excuse> {
+        let attempt = Attempt { machine: asked, since_ms: self.scheduled_ms(began) };
+        let why = if let Failure::Unknown(why) = failure { why } else { "" };
+        Excuse::Unavailability.when(self.world.may_fail(&attempt, why))
     }
 
     /// Returns the excuse of the preview of the last call, if it has warned while a node could not answer.
@@ -171,7 +166,7 @@ mod tests {
         let mut all = Verdicts::default();
         for run in 0..RUNS_MIN {
             let mut one = Verdicts::default();
-            one.record(Excuse::NoMajority.when(run % 2 == 0));
+            one.record(Excuse::Unavailability.when(run % 2 == 0));
             one.record(Excuse::Estimate.when(run % 3 > 0));
             all.add(&one);
         }

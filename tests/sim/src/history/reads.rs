@@ -63,9 +63,7 @@ impl Driver {
         let name = ns.to_owned();
         let answer = self.call(node, async move |server| server.read(&name, work).await);
         if self.view.namespace_named(ns).is_some() {
-            let excuse = self
-                .no_majority(node, began)
-                .or(answer.as_ref().err().and_then(|why| self.small_budget(why)));
+            let excuse = answer.as_ref().err().and_then(|failure| self.unavailability(node, began, failure));
             self.expect_or(answer.is_ok(), excuse, Problem::ReadDisturbed, || {
                 format!("a read of `{ns}` at {node} gets {:?}", answer.as_ref().err())
             });

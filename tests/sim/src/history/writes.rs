@@ -253,13 +253,14 @@ impl Driver {
             Failure::Overtaken => Excuse::Deletion
                 .when(tenant.deleted_at >= request.began - SECOND)
                 .or(Excuse::UnconfirmedClock.when(has_old_samples && !request.is_clock_confirmed)),
-            _ => self.small_budget(failure),
+            _ => None,
         };
 
         let series_max = settings.iter().filter_map(|one| one.series_max).min();
         let is_split = self.series_limit(&request.ns, series_max).is_some()
             && !self.world.had_all_nodes(request.node, self.scheduled_ms(request.began));
-        own.or(self.no_majority(request.node, request.began)).or(Excuse::SplitAdmission.when(is_split))
+        own.or(self.unavailability(request.node, request.began, failure))
+            .or(Excuse::SplitAdmission.when(is_split))
     }
 
     pub fn write(
