@@ -339,6 +339,36 @@ fn blocks_that_rot_or_go_are_not_given_away() {
 }
 
 #[test]
+fn import_does_not_replace_the_file_of_a_block_that_waits_for_quarantine() {
+    let (_, from) = shared();
+    let (shard, blocks) = blocks(from);
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let mut world = peer_on(vfs.clone(), from);
+    world.options.unreadable_grace_ms = 0;
+    let to = world.open();
+    copy(from, &to, shard, &blocks[0]).unwrap();
+    // With another sample in that time, no digest can prove that the block's samples are back.
+    let mut all = (0..).map(|series| labels("other", series));
+    let other = all.find(|labels| to.key().id(labels.as_bytes()).shard(4) == shard).unwrap();
+    write(&to, &other, &[(blocks[0].range.min.0 + 1, 1.0)]);
+    to.flush_all().unwrap();
+
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(".block"));
+    vfs.add(Rule::new(Operation::Rename, Fault::Eio).path(".block"));
+    to.scrub_step(u64::MAX).unwrap();
+    assert!(to.maintain().is_err());
+    vfs.clear();
+
+    assert!(copy(from, &to, shard, &blocks[0]).unwrap() > 0);
+    to.maintain().unwrap();
+    write(&to, &other, &[(blocks[0].range.min.0 + 2, 1.0)]);
+    for damage in Replica::damage(&*to) {
+        assert_eq!(to.recover(damage.number).unwrap(), model::Recovery::Complete);
+    }
+    assert_eq!(Replica::damage(&*to), []);
+}
+
+#[test]
 fn after_a_failed_write_or_fsync_the_copy_begins_anew() {
     let (_, from) = shared();
     let (shard, blocks) = blocks(from);

@@ -8,6 +8,7 @@
 
 use super::list::{self, Finding};
 use super::salvage::Salvaged;
+use crate::Result;
 use crate::block::{self, Problem};
 use crate::directory::{Directory, QUARANTINE_FOLDER};
 use crate::engine::Engine;
@@ -15,7 +16,6 @@ use crate::engine::blocks::flush::Maintenance;
 use crate::engine::blocks::store::Disposal;
 use crate::engine::blocks::writer::BlockWriter;
 use crate::shard::{Change, ShardStore};
-use crate::{Error, Result};
 use disk::{OpenMode, if_exists};
 use model::{BLOCK_PAGE, BlockPage, Digest, Recovery, Replica, Shard, TimeRange};
 use planted::plant;
@@ -199,6 +199,18 @@ impl Engine {
         Ok(())
     }
 
+    /// Moves the file at `path` to quarantine, if the block `id` has a damage record. No block in use may have that file.
+    ///
+    /// A peer's copy of the block gets the same path. If it replaced the file, the record could never be closed by it.
+    pub(in crate::engine) fn complete_quarantine(&self, shard: Shard, id: u128, path: &Path) -> Result<()> {
+        let has_record = self.damage.files().iter().any(|file| (file.shard, file.id) == (shard, id));
+        if has_record && self.dir.vfs.exists(path)? {
+            self.damage.save()?;
+            add(&self.dir, shard, path)?;
+        }
+        Ok(())
+    }
+
     /// See [`Replica::recover`].
     pub(in crate::engine) fn recover_damage(&self, number: u64) -> Result<Recovery, model::Error> {
         let Some((entry, file)) = self.damage.get(number) else { return Ok(Recovery::Lacks(Vec::new())) };
@@ -233,9 +245,8 @@ impl Engine {
         // A file that was missing may have come back. A block of its name that is in use has been copied from a peer.
         let former = self.dir.blocks(file.shard).join(&file.name);
         let is_in_use = shard.blocks().iter().any(|block| block.meta().path == former);
-        if !is_in_use && self.dir.vfs.exists(&former).map_err(Error::from)? {
-            self.damage.save()?;
-            add(&self.dir, file.shard, &former)?;
+        if !is_in_use {
+            self.complete_quarantine(file.shard, file.id, &former)?;
         }
         let opened = block::Reader::open_as(&self.blocks.files, &file.path(&self.dir));
         plant!(DropUnreadable if opened.is_err(), return Ok(Recovery::Complete));

@@ -180,7 +180,9 @@ impl SealedBlocks for Engine {
         // An earlier copy of this block may still be scheduled for deletion under the same path.
         let folder = self.dir.blocks(shard);
         let path = folder.join(taken.file_name());
+        self.complete_quarantine(shard, id, &path).inspect_err(|_| _ = taken.discard(&*self.dir.vfs))?;
         self.blocks.keep(&path);
+
         let finish = || taken.finish(&self.blocks.files, &folder, self.key, self.options.shards);
         // It is unknown which part of the file is bad, so the import must start over.
         let block = self.blocks.adopt(&path, finish).inspect_err(|_| _ = taken.discard(&*self.dir.vfs))?;
