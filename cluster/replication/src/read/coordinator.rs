@@ -11,7 +11,8 @@
 //!
 //! Invariants:
 //!
-//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read.
+//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read, or if it had an older
+//!   placement and another replica is overdue.
 //! - Only replicas that the placement lists as readable are asked, and only their responses count.
 //! - A damaged copy counts toward the quorum only if it is the shard's only copy, or a [gap](cluster_core::gaps) covers
 //!   the damage.
@@ -232,6 +233,8 @@ pub struct Coordinator {
     /// This node, if its disk is slow or failing. It is no hedge until a peer is [overdue](Pending::overdue_ms), because a
     /// query that has begun to read it cannot turn back.
     last_resort: Option<NodeId>,
+    /// Whether a replica has been overdue.
+    is_overdue: bool,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
     /// Whether the read has an outcome. It is kept, because finding that out visits all shards.
@@ -280,6 +283,7 @@ impl Coordinator {
             names,
             well,
             last_resort,
+            is_overdue: false,
             shards,
             asks: Vec::new(),
             is_decided: false,
@@ -317,7 +321,7 @@ impl Coordinator {
             } else if ask.open && now_ms >= ask.heard_ms.saturating_add(ask.patience_ms) {
                 ask.slow = true;
                 if now_ms >= ask.overdue_ms(self.plan.deadline_ms) {
-                    self.last_resort = None;
+                    self.widen_choice();
                 }
             }
         }
@@ -335,16 +339,34 @@ impl Coordinator {
         asks
     }
 
-    /// Stops waiting for a slow peer where a healthy one has only had another placement, since a retry is faster.
+    /// Offers the replicas that were passed over, because an overdue one has probably failed.
+    fn widen_choice(&mut self) {
+        if std::mem::replace(&mut self.is_overdue, true) {
+            return;
+        }
+
+        self.last_resort = None;
+        // A replica that had an older placement has had time to learn the current one.
+        for Reading { candidates, tried, .. } in self.shards.values_mut() {
+            let behind =
+                tried.iter().filter(|tried| matches!(tried.state, State::Failed(FailureReason::Behind(_))));
+            candidates.extend(behind.map(|tried| tried.node));
+        }
+    }
+
+    /// Stops waiting for a slow peer where another one has only had another placement, since a retry is faster.
     ///
-    /// The slow peer must be known as sick, unless that placement is newer: the retry then has another view.
+    /// If that placement is older, the slow peer must be known as sick and the other one as healthy. Otherwise the retry
+    /// has another view.
     fn give_up_for_retry(&mut self) {
         let Coordinator { shards, well, asks, plan, me, .. } = self;
         for reading in shards.values_mut().filter(|_| !plan.partial) {
-            let healthy = || reading.tried.iter().filter(|tried| well.contains(&tried.node));
-            let is_passing = healthy().any(Tried::has_other_placement);
-            let is_stale =
-                healthy().any(|tried| matches!(tried.state, State::Failed(FailureReason::Stale(_))));
+            let is_passing =
+                reading.tried.iter().any(|tried| well.contains(&tried.node) && tried.has_other_placement());
+            let is_stale = reading
+                .tried
+                .iter()
+                .any(|tried| matches!(tried.state, State::Failed(FailureReason::Stale(_))));
             for tried in reading.tried.iter_mut().filter(|tried| tried.node != *me) {
                 let is_slow =
                     matches!(tried.state, State::Pending { number, .. } if asks[number as usize].slow);
@@ -359,7 +381,7 @@ impl Coordinator {
     pub fn wake_at_ms(&self) -> Option<u64> {
         let open = self.asks.iter().filter(|ask| ask.open);
         open.map(|ask| match ask.slow {
-            true if self.last_resort.is_some() => ask.overdue_ms(self.plan.deadline_ms),
+            true if !self.is_overdue => ask.overdue_ms(self.plan.deadline_ms),
             true => self.plan.deadline_ms,
             false => self.plan.deadline_ms.min(ask.heard_ms.saturating_add(ask.patience_ms)),
         })
@@ -376,10 +398,10 @@ impl Coordinator {
         self.shards.values().flat_map(|reading| &reading.tried).any(Tried::has_other_placement)
     }
 
-    /// Returns whether every shard that `node` responded for has a healthy replica that has not been asked yet.
-    pub(super) fn can_do_without(&self, node: NodeId) -> bool {
+    /// Returns whether every shard that `node` responded for has a replica that has not been asked yet, and `is_fit`.
+    pub(super) fn can_do_without(&self, node: NodeId, is_fit: impl Fn(NodeId) -> bool) -> bool {
         let answered = |reading: &&Reading| reading.tried.iter().any(|t| t.node == node && t.is_answered());
-        let spare = |reading: &Reading| reading.candidates.iter().any(|node| self.well.contains(node));
+        let spare = |reading: &Reading| reading.candidates.iter().any(|node| is_fit(*node));
         self.shards.values().filter(answered).all(spare)
     }
 

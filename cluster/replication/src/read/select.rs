@@ -18,7 +18,7 @@ use super::union::{ById, Union, Wanted};
 use super::wire::{Body, Chunk, Group, Question};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
-use cluster_core::view::View;
+use cluster_core::view::{Health, View};
 use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange, Warning};
 use planted::plant;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -314,12 +314,17 @@ impl Select {
         fetches.chain(self.coordinator.wake_at_ms()).min().unwrap_or(u64::MAX).min(self.plan.deadline_ms)
     }
 
-    /// Returns the time at which a silent fetch times out. If no other replica can take over, this is the read's
-    /// deadline, since a slow response is better than none.
+    /// Returns the time at which a silent fetch times out. If only a sick or suspected replica can take over, the fetch
+    /// gets half of the remaining time. If none can, it gets all, since a slow response is better than none.
     fn fetch_until_ms(&self, fetch: &Fetch) -> u64 {
-        if !self.coordinator.can_do_without(fetch.node) {
+        let is_alive = |node| self.view.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down);
+        if !self.coordinator.can_do_without(fetch.node, is_alive) {
             return self.plan.deadline_ms;
         }
+        if !self.coordinator.can_do_without(fetch.node, |node| self.view.is_prompt(node)) {
+            return fetch.heard_ms.midpoint(self.plan.deadline_ms);
+        }
+
         let hedge_delay = self
             .plan
             .load_of(fetch.node)

@@ -117,6 +117,38 @@ fn answer(ask: &ReplicaRead) -> ReadEvent {
 }
 
 #[test]
+fn newer_placement_of_a_sick_replica_ends_the_wait_for_a_silent_one() {
+    let mut world = world();
+    for (_, peer) in world.view.nodes.iter_mut().filter(|(node, _)| **node != ME) {
+        peer.verdict.problems.insert(cluster_core::health::Problem::SlowDisk);
+    }
+    let mut coordinator = Coordinator::new(&world.view, &ShardSet::all(1), world.plan());
+    let (own, peer): (Vec<_>, Vec<_>) =
+        coordinator.step(0, ReadEvent::Tick).into_iter().partition(|ask| ask.node == ME);
+    coordinator.step(1, answer(&own[0]));
+    coordinator.step(1, ReadEvent::Failed { number: peer[0].number, why: FailureReason::Stale(9) });
+
+    coordinator.step(1 + world.plan().hedge_after_ms, ReadEvent::Tick);
+    assert!(coordinator.outcome().is_some() && coordinator.is_behind());
+}
+
+#[test]
+fn replica_with_an_older_placement_is_asked_again_when_the_last_one_stays_silent() {
+    let world = world();
+    let mut coordinator = Coordinator::new(&world.view, &ShardSet::all(1), world.plan());
+    let (own, peer): (Vec<_>, Vec<_>) =
+        coordinator.step(0, ReadEvent::Tick).into_iter().partition(|ask| ask.node == ME);
+    coordinator.step(0, answer(&own[0]));
+    coordinator.step(0, ReadEvent::Failed { number: peer[0].number, why: FailureReason::Behind(0) });
+    assert_eq!(coordinator.step(world.plan().hedge_after_ms, ReadEvent::Tick), []);
+
+    let again = coordinator.step(coordinator.wake_at_ms().unwrap(), ReadEvent::Tick);
+    assert_eq!(Vec::from_iter(again.iter().map(|ask| ask.node)), [peer[0].node]);
+    coordinator.step(501, answer(&again[0]));
+    assert!(matches!(coordinator.outcome(), Some(Outcome::Done { .. })));
+}
+
+#[test]
 fn only_a_newer_placement_ends_the_wait_for_a_slow_healthy_replica() {
     for (why, is_retried) in [(FailureReason::Stale(9), true), (FailureReason::Behind(0), false)] {
         let world = world();
@@ -307,6 +339,16 @@ fn a_slow_fetch_is_waited_for_where_there_is_nobody_else() {
         select.step(30_001, Event::Chunk { number, bytes: chunk });
     }
     assert_eq!(content(&select.finish().unwrap()).len(), 3);
+}
+
+#[test]
+fn silent_fetch_is_given_up_after_half_of_the_time_where_another_copy_is_suspected() {
+    let mut world = world();
+    world.view.nodes.get_mut(&NodeId(3)).unwrap().health = cluster_core::view::Health::Suspect;
+    let (mut select, ..) = fetching(&world);
+    assert_eq!(select.wake_at_ms(), 30_000);
+    let asked = select.step(30_000, Event::Tick);
+    assert!(matches!(asked[..], [Effect::Send { to: NodeId(3), .. }]), "{asked:?}");
 }
 
 #[test]
