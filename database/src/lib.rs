@@ -25,7 +25,7 @@ pub use error::Error;
 pub use lifecycle::{Chore, Workers};
 pub use namespace::selector::parse as parse_selector;
 pub use namespace::{Arrivals, NamespaceId, Tenancy};
-pub use read::{CACHED_SAMPLES_MIN, Export, Reader, Scan, Summaries, fragment_runner};
+pub use read::{CACHED_SAMPLES_MIN, Export, Reader, Scan, Summaries, fragment_runner, retry_after_damage};
 pub use resources::{
     Environment, Gate, Prefetch, Purpose, Resources, Scope, Settings, Supervisor, block_if, query_log,
     random, retry_delay,

@@ -20,7 +20,7 @@ pub use export::Export;
 pub(crate) use plan::ReadPlan;
 pub use plan::fragment_runner;
 pub use queries::Queries;
-pub use reader::Reader;
+pub use reader::{Reader, retry_after_damage};
 pub use result_cache::CACHED_SAMPLES_MIN;
 pub(crate) use rollups::require_complete;
 pub use scan::{Scan, Summaries};

@@ -295,9 +295,7 @@ impl Reader {
 ///
 /// A failure marks that part of the local copy as damaged, so the next attempt reads it from other replicas. The mark
 /// of an intermittent error may be gone by then, but after a second error the source avoids the local copy.
-pub(crate) fn retry_after_damage<T>(
-    mut attempt: impl FnMut(Option<Error>) -> Result<T, Error>,
-) -> Result<T, Error> {
+pub fn retry_after_damage<T>(mut attempt: impl FnMut(Option<Error>) -> Result<T, Error>) -> Result<T, Error> {
     let mut failed = Vec::new();
     let mut result = attempt(None);
     while let Err(Error::Data(model::Error::Corrupt { path, .. } | model::Error::Io { path, .. })) = &result

@@ -139,4 +139,12 @@ pub const ALL: &[Regression] = &[
     ("a slow local disk replaces a silent peer", 20_004_000_067),
     // The standby's checkpoints were always older than the turns that the owner could not store.
     ("an owner that cannot write reopens no resolved alert", 10_004_000_027),
+    // The lookup ignored the newer placement of a replica that it took for sick, and waited for a dead one.
+    ("a newer placement of any replica begins another attempt", 5_000_360),
+    // A peer's copy of the block replaced the file that could not be moved to quarantine yet.
+    ("an import leaves a damage record its file", 22_005_000_009),
+    // The replica was asked only once, and the third one had just lost power.
+    ("a replica that was behind is asked again", 6_000_734),
+    // The peer restarted during the fetch, and the third replica was still suspected.
+    ("a suspected replica takes over a silent fetch", 6_000_690),
 ];

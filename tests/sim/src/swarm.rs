@@ -223,6 +223,11 @@ impl Swarm {
         steps.any(|(_, step)| matches!(step, Step::Fetch(fetched) if *fetched == machine))
     }
 
+    /// Returns whether frames are so small that a write is sent in several parts, one after the other.
+    pub fn has_small_frames(&self) -> bool {
+        mix(self.seed ^ mix(11)).is_multiple_of(4)
+    }
+
     /// Returns a cluster without clients, operations or scheduled faults. The seed chooses its network and disks.
     pub fn idle(seed: u64, nodes: usize) -> Swarm {
         let random = Swarm::of(seed);

@@ -210,7 +210,9 @@ impl Out<'_> {
         let me = self.me;
         env.note(format_args!("{me} > {to} {packet} {arrivals:?}"));
 
-        let timely_ms = ROUND_TRIP_MS_MAX / 2 + env.swarm.network.delay_most_ms;
+        // The round trips of a write's parts add up, so only a write of one part fits its timeout at any distance.
+        let distance_ms = if env.swarm.has_small_frames() { 0 } else { ROUND_TRIP_MS_MAX / 2 };
+        let timely_ms = distance_ms + env.swarm.network.delay_most_ms;
         let delay_ms = arrivals.iter().copied().min();
         if delay_ms.is_none_or(|delay_ms| delay_ms > timely_ms) {
             env.failures.note(Part::Link(me, to), env.schedule.now_ms() + delay_ms.unwrap_or(0));

@@ -3,7 +3,9 @@
 use crate::random::Random;
 use crate::values::SELECTORS;
 use model::downsample::{Resolution, Summary, Tiers};
-use model::{Error, Labels, Samples, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp, Warning};
+use model::{
+    Error, Labels, Samples, Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp, Warning,
+};
 use query::{Engine, Options, Params, Point, Value};
 
 /// A range query with one selector and one aggregation.
@@ -96,9 +98,20 @@ pub struct Rows {
 }
 
 impl Rows {
+    /// Reads a selection as a query does, which begins again if the local copy turns out to be damaged.
+    ///
     /// # Errors
     /// Fails if a series cannot be read.
-    pub fn read(set: &dyn SeriesSet, range: TimeRange) -> Result<Rows, Error> {
+    pub fn select(source: &dyn Source, selection: &Selection) -> Result<Rows, Error> {
+        let read =
+            database::retry_after_damage(|_| Ok(Rows::read(&*source.select(selection)?, selection.range)?));
+        read.map_err(|error| match error {
+            database::Error::Data(error) => error,
+            error => unreachable!("BUG: a source fails with {error}"),
+        })
+    }
+
+    fn read(set: &dyn SeriesSet, range: TimeRange) -> Result<Rows, Error> {
         let read = |index| {
             let mut samples = Samples::default();
             set.read(index, range, &mut samples).map(|()| (set.id(index), set.labels(index), samples))

@@ -13,7 +13,6 @@ use super::safe::Claim;
 use super::world::Out;
 use crate::checks::Check;
 use crate::outside::Connection;
-use crate::random::mix;
 use cluster_core::placement::NodeId;
 use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
@@ -89,7 +88,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
     (repair.recent_interval_ms, repair.old_interval_ms, repair.settle_ms) = (10_000, 30_000, 2_000);
     (repair.timeout_ms, bootstrap.timeout_ms) = (5_000, 5_000);
     (bootstrap.piece_bytes, bootstrap.forget_after_ms) = (model::BLOCK_PAGE, PATIENCE_MS);
-    if mix(swarm.seed ^ mix(11)).is_multiple_of(4) {
+    if swarm.has_small_frames() {
         // The parts of a write are sent in turn, and a restore must fit its batches into the write timeout.
         bounds.frame_bytes_max = if out.env.outside.is_some() { 4 << 10 } else { 512 };
     }

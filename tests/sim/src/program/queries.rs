@@ -36,7 +36,7 @@ impl Source for Tap<'_> {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         match self {
             Tap::Record(_, source, reads) => {
-                let rows = source.select(selection).and_then(|set| Rows::read(&*set, selection.range));
+                let rows = Rows::select(*source, selection);
                 let mut reads = reads.lock();
                 reads.range = Some(selection.range);
                 match rows.as_ref().cloned() {

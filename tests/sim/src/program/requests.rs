@@ -3,6 +3,7 @@
 use super::READ_TIMEOUT;
 use super::operations::{answer, operate};
 use crate::checks::Check;
+use crate::checks::queries::Rows;
 use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
 use crate::clients::{Answer, ClientRequest, Operation};
@@ -188,7 +189,7 @@ impl Api {
         let account = host.with(|process, _| process.ledger().account(Share::Queries)).await;
         let Some(what) = &wanted.what else {
             let selection = Selection { matchers, range, series_max: 100_000, shards: None, account };
-            return source.select(&selection).map(Found::Samples);
+            return Rows::select(&*source, &selection).map(|rows| Found::Samples(Box::new(rows)));
         };
         let query = LabelQuery { selectors: vec![matchers], range, limit: None, shards: None, account };
         let texts = |Limited { items, truncated, warnings }: Limited<Labels>| Limited {
