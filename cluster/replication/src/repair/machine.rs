@@ -938,6 +938,7 @@ impl Repair {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
                 let old = kept(TimeRange::ALL, before)
                     .into_iter()
+                    .chain(windows::future(settled))
                     .chain(has_summaries(view).then_some(Lane::Summaries.rows()));
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }

@@ -1,13 +1,15 @@
 //! Divides time into ranges for comparison. The ranges are cells of a fixed grid, so that the same ranges recur and
 //! replicas can cache their digests.
 
-use model::TimeRange;
 pub(super) use model::time::WINDOW_MS;
+use model::{Lane, TimeRange};
 
 /// Width of the parts of a window for which replicas may know a sum.
 const MINUTE_MS: i128 = 60_000;
 /// Minimum time without a difference that is worth another pass over the series of a window.
 const GAP_MIN_MS: i64 = 30 * 60_000;
+/// Time ahead of the clock in which writes may be in flight. It exceeds the default of `limits.future_max`.
+const AHEAD_MS: i64 = 15 * 60_000;
 /// Ratio between the cell widths of adjacent grid levels.
 const FANOUT: i128 = 16;
 /// Maximum number of parts that a range is split into.
@@ -78,6 +80,16 @@ pub(super) fn all_time(now: i64) -> Vec<TimeRange> {
     let last = first + 3 * WINDOW_MS - 1;
     let parts = [(i64::MIN, first - 1), (first, last), (last + 1, i64::MAX)];
     parts.into_iter().flat_map(|(min, max)| split(TimeRange::new(min, max))).collect()
+}
+
+/// Returns the ranges of the samples that are too far ahead of `now` to come from a right clock. The first range ends
+/// with its window, so that the others have stored digests.
+pub(super) fn future(now: i64) -> Vec<TimeRange> {
+    let end = Lane::Samples.rows().max.0;
+    let from = now.saturating_add(AHEAD_MS).min(end - 2 * WINDOW_MS);
+    let from = from - from.rem_euclid(MINUTE_MS as i64);
+    let next_window = (from.div_euclid(WINDOW_MS) + 1) * WINDOW_MS;
+    vec![TimeRange::new(from, next_window - 1), TimeRange::new(next_window, end)]
 }
 
 /// Returns the start of the oldest recent window.

@@ -683,8 +683,9 @@ impl Alone {
 fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() {
     let year = 365 * 24 * 3_600_000i64;
     let options = Options { pulls_max: 1, retention_ms: year as u64, ..options() };
-    // Every window differs.
-    let mut alone = Alone::new(options, testing::view(1, 2, 2, 1), |range| Digest(range.min.0 as u128 | 1));
+    // Every window of the past differs.
+    let digest = |range: TimeRange| Digest(if range.min.0 < WALL { range.min.0 as u128 | 1 } else { 0 });
+    let mut alone = Alone::new(options, testing::view(1, 2, 2, 1), digest);
     let suspect = |times: i64| TimeRange::new(WALL - year / 2 + times, WALL - year / 2 + 5);
     let (mut leaves, mut heard) = (Vec::new(), Vec::new());
     while let Some((token, request)) = alone.next() {
@@ -866,6 +867,17 @@ fn the_format_page_shows_the_bytes_that_are_sent() {
     for bytes in shown {
         assert!(page.contains(&bytes), "docs/format/repair.md does not show {bytes}");
     }
+}
+
+#[test]
+fn samples_that_a_wrong_clock_has_dated_in_the_future_are_repaired() {
+    let mut net = Net::new(3, 3, 1);
+    let all = Memory::new(SHARDS);
+    for (series, ahead_ms) in (0..).zip([3_600_000, 3 * WINDOW_MS, 365 * 86_400_000]) {
+        put(&net, &all, series, WALL + ahead_ms, 1.0, 0b011);
+    }
+    net.run(options().old_interval_ms);
+    assert!(net.converged(&all));
 }
 
 #[test]
