@@ -83,6 +83,9 @@ pub trait SealedBlocks: Send + Sync {
     /// Makes a completely received block durable, and then visible.
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error>;
 
+    /// Durably records the finished imports, so that a start notices if one of their files is missing.
+    fn record_imports(&self) -> Result<(), Error>;
+
     /// Discards the unfinished import `only`, or all unfinished imports of the shard, including those of earlier runs.
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error>;
 }

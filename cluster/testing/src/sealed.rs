@@ -213,6 +213,10 @@ impl SealedBlocks for Memory {
         Ok(())
     }
 
+    fn record_imports(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     fn abandon_imports(&self, shard: Shard, only: Option<u128>) -> Result<(), Error> {
         let gone = |key: &(Shard, u128)| key.0 == shard && only.is_none_or(|id| id == key.1);
         self.check()?.files.parts.retain(|key, _| !gone(key));

@@ -369,6 +369,23 @@ fn import_does_not_replace_the_file_of_a_block_that_waits_for_quarantine() {
 }
 
 #[test]
+fn start_misses_an_imported_block_once_it_is_recorded() {
+    let (_, from) = shared();
+    let (shard, blocks) = blocks(from);
+    let vfs = CrashVfs::new();
+    let world = peer_on(vfs.clone(), from);
+    let to = world.open();
+    copy(from, &to, shard, &blocks[0]).unwrap();
+    to.record_imports().unwrap();
+
+    let path = to.blocks().remove(0).path;
+    drop(to);
+    vfs.remove(&path).unwrap();
+    let damage = Replica::damage(&*world.open());
+    assert_eq!(Vec::from_iter(damage.iter().map(|damage| damage.shard)), [shard]);
+}
+
+#[test]
 fn after_a_failed_write_or_fsync_the_copy_begins_anew() {
     let (_, from) = shared();
     let (shard, blocks) = blocks(from);

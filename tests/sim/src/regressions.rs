@@ -147,4 +147,6 @@ pub const ALL: &[Regression] = &[
     ("a replica that was behind is asked again", 6_000_734),
     // The peer restarted during the fetch, and the third replica was still suspected.
     ("a suspected replica takes over a silent fetch", 6_000_690),
+    // The move was cut over before the next maintenance had listed the copied blocks, and one of them then vanished.
+    ("a complete copy notices a missing block", 7_000_550),
 ];

@@ -115,6 +115,10 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
         }
         RepairWork::Sync => {
             replica.commit()?;
+            // The copy may count as complete next, and must not lose a file unnoticed.
+            if let Some(sealed) = replica.sealed() {
+                sealed.record_imports()?;
+            }
             Done::Synced
         }
         RepairWork::Damage => Done::Damage(replica.damage()),

@@ -15,6 +15,7 @@ use model::{Error, Import, SealedBlock, SealedBlocks, Shard};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 /// Maximum number of concurrent imports. Each holds an open file and 5 bytes per page.
 const IMPORTS_MAX: usize = 256;
@@ -23,17 +24,22 @@ const IMPORTS_MAX: usize = 256;
 /// starting and finishing take the write lock.
 type Open = Arc<RwLock<Option<Part>>>;
 
-/// Running imports, by shard and block id.
 #[derive(Default)]
-pub(in crate::engine) struct Imports(Mutex<BTreeMap<(Shard, u128), Open>>);
+pub(in crate::engine) struct Imports {
+    /// Running imports, by shard and block id.
+    running: Mutex<BTreeMap<(Shard, u128), Open>>,
+    /// Number of finished imports, and of those that are known to be in the contents list.
+    finished: AtomicU64,
+    listed: AtomicU64,
+}
 
 impl Imports {
     fn get(&self, shard: Shard, id: u128) -> Option<Open> {
-        self.0.lock().get(&(shard, id)).cloned()
+        self.running.lock().get(&(shard, id)).cloned()
     }
 
     fn forget(&self, shard: Shard, id: u128) {
-        self.0.lock().remove(&(shard, id));
+        self.running.lock().remove(&(shard, id));
     }
 }
 
@@ -61,7 +67,7 @@ impl Engine {
 
     fn begin(&self, shard: Shard, block: &SealedBlock, tail: &[u8]) -> Result<Import, Error> {
         let open = {
-            let mut imports = self.blocks.imports.0.lock();
+            let mut imports = self.blocks.imports.running.lock();
             if imports.len() >= IMPORTS_MAX && !imports.contains_key(&(shard, block.id)) {
                 return Err(Error::Busy(model::Busy::TooManyImports));
             }
@@ -88,7 +94,7 @@ impl Engine {
     ) -> crate::Result<()> {
         let (number, dir) = (shard.number, self.dir.blocks(shard.number));
         let open: Vec<Open> = {
-            let mut imports = self.blocks.imports.0.lock();
+            let mut imports = self.blocks.imports.running.lock();
             let (first, last) = only.map_or((0, u128::MAX), |id| (id, id));
             let ids: Vec<u128> =
                 imports.range((number, first)..=(number, last)).map(|(key, _)| key.1).collect();
@@ -188,6 +194,19 @@ impl SealedBlocks for Engine {
         let block = self.blocks.adopt(&path, finish).inspect_err(|_| _ = taken.discard(&*self.dir.vfs))?;
         let change = Change { differs: Some(block.meta().span), add: vec![block], ..Change::default() };
         self.blocks.change(self.shard(shard)?, change, Disposal::Delete, |_| ());
+        self.blocks.imports.finished.fetch_add(1, SeqCst);
+        Ok(())
+    }
+
+    fn record_imports(&self) -> Result<(), Error> {
+        let Imports { finished, listed, .. } = &self.blocks.imports;
+        let count = finished.load(SeqCst);
+        // A flush can take minutes, so only new imports are worth waiting for one.
+        if listed.load(SeqCst) < count {
+            let _no_flush = self.tasks.maintenance.lock();
+            self.list_contents(None)?;
+            listed.fetch_max(count, SeqCst);
+        }
         Ok(())
     }
 
