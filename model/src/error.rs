@@ -144,7 +144,7 @@ pub enum Busy {
     NotServing,
     #[error("the cluster is changing its placement")]
     PlacementChanging,
-    #[error("the queue to another replica is full")]
+    #[error("another replica is starting, or the queue to another replica is full")]
     PeerQueueFull,
     #[error("the control plane has no leader to record the cluster's first write")]
     NoLeaderForFirstWrite,

@@ -265,7 +265,7 @@ fn outage(view: &View, copies: &[Copies]) -> Option<(Safety, String)> {
         let why = describe(view, Problem::blocks_reads).unwrap_or_else(|| "too few nodes answer".to_owned());
         let text = format!(
             "{unavailable} of {total} shards lack a majority of their copies, since {why}. Their writes and majority reads \
-             answer 503 until it is back; nothing that was acknowledged is lost. If the disks are gone for good, \
+             answer 503 until a majority is back; nothing that was acknowledged is lost. If the disks are gone for good, \
              `sarsen cluster accept-loss` shows how to continue"
         );
         return Some((Safety::Unavailable, text));
