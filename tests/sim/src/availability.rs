@@ -30,6 +30,8 @@ pub enum Part {
     Copies(Machine),
     /// Fails while it is so far behind that current samples seem to come from the future.
     Clock(Machine),
+    /// A node's knowledge that its cluster has data. Without it, requests wait for a leader.
+    FirstWrite(Machine),
     /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
     Link(Machine, Machine),
 }
@@ -76,11 +78,10 @@ impl World {
 
     /// Returns whether guarantee F9 allows a request that ends now to fail with the error `why`.
     pub fn may_fail(&mut self, &Attempt { machine, since_ms }: &Attempt, why: &str) -> bool {
-        let is = |busy: Busy| why.contains(&busy.to_string());
+        let is_uncertain = why.contains(&Busy::ClockUncertain.to_string());
         !self.had_majority(machine, since_ms)
-            || is(Busy::NoLeaderForFirstWrite)
-            || is(Busy::NoLeaderForFirstRead)
-            || is(Busy::ClockUncertain) && self.env.failures.has_failed(Part::Clock(machine), since_ms)
+            || self.env.failures.has_failed(Part::FirstWrite(machine), since_ms)
+            || is_uncertain && self.env.failures.has_failed(Part::Clock(machine), since_ms)
             || self.env.swarm.capacities.explain(why)
     }
 
@@ -108,8 +109,13 @@ impl World {
                 self.env.failures.note(Part::Clock(machine), now_ms);
             }
 
+            let view = process.and_then(|process| process.view());
+            if view.is_some_and(|view| !view.has_data) {
+                self.env.failures.note(Part::FirstWrite(machine), now_ms);
+            }
+
             // A node stores each placement and deletion before it uses them.
-            let is_behind = process.and_then(|process| process.view()).zip(self.env.newest.as_ref());
+            let is_behind = view.zip(self.env.newest.as_ref());
             let is_behind = is_behind.is_some_and(|(own, (_, newest))| own.epoch() < newest.epoch());
             if is_behind && self.env.failures.has_failed(Part::Copies(machine), now_ms) {
                 self.env.failures.note(Part::Process(machine), now_ms);

@@ -149,4 +149,6 @@ pub const ALL: &[Regression] = &[
     ("a suspected replica takes over a silent fetch", 6_000_690),
     // The move was cut over before the next maintenance had listed the copied blocks, and one of them then vanished.
     ("a complete copy notices a missing block", 7_000_550),
+    // The simulator knew this exception only by its message, but the leader came just before the timeout.
+    ("the first write may spend its time waiting for a leader", 28_308_031_584),
 ];
