@@ -38,7 +38,7 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ("unshare", &["mount", "net"]),
     (
         "the simulation",
-        &["seed", "seeds", "first", "planted", "plant", "trace", "histories", "script", "shrink"],
+        &["seed", "seeds", "first", "planted", "plant", "trace", "fresh", "histories", "script", "shrink"],
     ),
     (
         "the benchmarks and the tests' Kubernetes",
