@@ -30,7 +30,7 @@ pub enum Part {
     Copies(Machine),
     /// Fails while it is so far behind that current samples seem to come from the future.
     Clock(Machine),
-    /// A node's knowledge that its cluster has data. Without it, requests wait for a leader.
+    /// Fails while a node knows neither that its cluster has data, nor a leader that could record it.
     FirstWrite(Machine),
     /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
     Link(Machine, Machine),
@@ -78,10 +78,13 @@ impl World {
 
     /// Returns whether guarantee F9 allows a request that ends now to fail with the error `why`.
     pub fn may_fail(&mut self, &Attempt { machine, since_ms }: &Attempt, why: &str) -> bool {
-        let is_uncertain = why.contains(&Busy::ClockUncertain.to_string());
+        let is = |busy: Busy| why.contains(&busy.to_string());
         !self.had_majority(machine, since_ms)
+            || is(Busy::NoLeaderForFirstWrite)
+            || is(Busy::NoLeaderForFirstRead)
+            // A leader that comes just before the timeout leads to another error.
             || self.env.failures.has_failed(Part::FirstWrite(machine), since_ms)
-            || is_uncertain && self.env.failures.has_failed(Part::Clock(machine), since_ms)
+            || is(Busy::ClockUncertain) && self.env.failures.has_failed(Part::Clock(machine), since_ms)
             || self.env.swarm.capacities.explain(why)
     }
 
@@ -110,7 +113,7 @@ impl World {
             }
 
             let view = process.and_then(|process| process.view());
-            if view.is_some_and(|view| !view.has_data) {
+            if view.is_some_and(|view| !view.has_data && !self.is_leading(view.leader)) {
                 self.env.failures.note(Part::FirstWrite(machine), now_ms);
             }
 
@@ -145,6 +148,13 @@ impl World {
         self.note_failures();
         let members = self.env.newest.iter().flat_map(|(_, view)| view.nodes.keys());
         { members }.all(|node| self.has_answered(*node, asked, since_ms))
+    }
+
+    /// Returns whether the `leader` that a view names runs, and still considers itself the leader.
+    fn is_leading(&self, leader: Option<NodeId>) -> bool {
+        let home = leader.and_then(|node| self.env.home(node));
+        let view = home.and_then(|home| self.slots[home].process.as_ref()?.view());
+        view.is_some_and(|view| view.leader == leader)
     }
 
     fn is_member(&self, node: NodeId) -> bool {
