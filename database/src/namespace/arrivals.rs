@@ -36,7 +36,7 @@ pub struct Arrivals {
     seconds: Vec<Second>,
     /// The start of the last write that its sender must retry.
     #[prost(int64, tag = "2")]
-    pub refused_ms: i64,
+    refused_ms: i64,
     /// The last time at which a pair was failing over.
     #[prost(int64, tag = "3")]
     pub failover_ms: i64,
@@ -45,6 +45,9 @@ pub struct Arrivals {
     outage_start_ms: i64,
     #[prost(int64, tag = "5")]
     outage_end_ms: i64,
+    /// The seconds in which refused writes began, in ascending order. Version 0.4.0 sends none.
+    #[prost(int64, repeated, tag = "6")]
+    refused_seconds: Vec<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -135,12 +138,19 @@ impl Arrivals {
         self.add(Second { unix_s: (now_ms / 1000) as u32, delay_ms });
     }
 
+    /// Records a write that began at `start_ms`, and that its sender must retry.
+    pub fn record_refusal(&mut self, start_ms: i64) {
+        self.refused_ms = start_ms;
+        self.add_refusals([start_ms / 1000]);
+    }
+
     /// Adds the record of another node, except for its outage.
     pub fn merge(&mut self, now_ms: i64, mut other: Arrivals) {
         other.seconds.sort_by_key(Second::start_s);
         other.forget_after(now_ms);
         other.seconds.into_iter().for_each(|second| self.add(second));
         self.refused_ms = self.refused_ms.max(other.refused_ms);
+        self.add_refusals(other.refused_seconds);
         self.failover_ms = self.failover_ms.max(other.failover_ms);
     }
 
@@ -169,6 +179,14 @@ impl Arrivals {
         }
     }
 
+    fn add_refusals(&mut self, seconds: impl IntoIterator<Item = i64>) {
+        let last_s = self.refused_ms / 1000;
+        self.refused_seconds.extend(seconds);
+        self.refused_seconds.retain(|second| (last_s - WINDOW_S..=last_s).contains(second));
+        self.refused_seconds.sort_unstable();
+        self.refused_seconds.dedup();
+    }
+
     /// Returns the end of the last second with a write, or 0.
     pub fn last_ms(&self) -> i64 {
         self.seconds.last().map_or(0, Second::end_ms)
@@ -183,10 +201,18 @@ impl Arrivals {
         Arrivals { outage_start_ms: outage.start, outage_end_ms: outage.end, ..self }
     }
 
-    /// Returns the time from the last write before the last refusal, or from 0, to that refusal.
+    /// Returns the last time in which all writes were refused.
+    ///
+    /// If its first refusal is not known, it begins with the last write before it, or at 0.
     pub fn refusals(&self) -> Range<i64> {
         let before = self.seconds.iter().rfind(|second| second.start_s() * 1000 <= self.refused_ms);
-        before.map_or(0, Second::end_ms)..self.refused_ms
+        let written_ms = before.map_or(0, Second::end_ms);
+
+        // The pause of a sender between a write and the first refusal leaves no backlog.
+        let is_remembered = self.refused_ms - written_ms < WINDOW_S * 1000;
+        let mut refusals_ms = self.refused_seconds.iter().map(|second| second * 1000);
+        let first_ms = refusals_ms.find(|time_ms| *time_ms > written_ms).filter(|_| is_remembered);
+        first_ms.unwrap_or(written_ms)..self.refused_ms
     }
 
     /// Returns whether a write was refused recently, and none has been stored since.
@@ -287,11 +313,33 @@ mod tests {
 
     #[test]
     fn a_refusal_awaits_its_retry_for_a_limited_time() {
-        let mut refused = Arrivals { refused_ms: 1_030_000, ..arrivals([(1000, 0)]) };
+        let mut refused = arrivals([(1000, 0)]);
+        refused.record_refusal(1_030_000);
         assert_eq!([1_060_000, 1_120_000].map(|now_ms| refused.awaits_retry(now_ms)), [true, false]);
         refused.record(1_035_000, 0);
         assert!(!refused.awaits_retry(1_036_000));
-        assert_eq!(refused.refusals(), 1_000_999..1_030_000);
+    }
+
+    #[test]
+    fn refusals_begin_with_the_first_one_after_a_write_on_any_node() {
+        let mut stuck = Arrivals::default();
+        [990_000, 1_005_000, 1_010_000].into_iter().for_each(|start_ms| stuck.record_refusal(start_ms));
+        let mut all = arrivals([(1000, 0), (1011, 0)]);
+        all.merge(1_012_000, stuck);
+        assert_eq!(all.refusals(), 1_005_000..1_010_000);
+
+        all.record_refusal(1_015_000);
+        assert_eq!(all.refusals(), 1_015_000..1_015_000);
+    }
+
+    #[test]
+    fn refusals_without_a_known_start_begin_with_the_last_write() {
+        let of_old_node = Arrivals { refused_ms: 1_030_000, ..arrivals([(1000, 0)]) };
+        assert_eq!(of_old_node.refusals(), 1_000_999..1_030_000);
+
+        let mut long = arrivals([(1000, 0)]);
+        (1010..1300).for_each(|second| long.record_refusal(second * 1000));
+        assert_eq!(long.refusals(), 1_000_999..1_299_000);
     }
 
     #[test]

@@ -105,7 +105,7 @@ impl Pipeline {
             && let Some(namespace) = self.catalog.find(&ticket.scope.namespace)
         {
             let start_ms = self.env.clock().now().0 - common::time::millis(self.env.now() - start);
-            namespace.tenant.arrivals.lock().refused_ms = start_ms;
+            namespace.tenant.arrivals.lock().record_refusal(start_ms);
         }
         result
     }

@@ -63,7 +63,7 @@ fn apply(host: &Memory, phase: &Phase, now_ms: i64) {
         arrivals = arrivals.with_outage(0..now_ms);
     }
     if has(Event::Refusal) {
-        arrivals.refused_ms = now_ms;
+        arrivals.record_refusal(now_ms);
     }
     if has(Event::Failover) {
         arrivals.failover_ms = now_ms;

@@ -201,7 +201,7 @@ fn disturb(bench: &mut Bench, cause: Cause, seconds: Range<i64>) {
     for second in seconds {
         let now_ms = bench.time(0) + second * 1000;
         match cause {
-            Cause::Refusal => bench.host.arrivals.borrow_mut().refused_ms = now_ms,
+            Cause::Refusal => bench.host.arrivals.borrow_mut().record_refusal(now_ms),
             _ => bench.host.arrivals.borrow_mut().failover_ms = now_ms,
         }
         run(bench, &mut [], second..second + 1);
