@@ -45,6 +45,8 @@ pub struct Failures {
     until_ms: BTreeMap<Part, u64>,
     /// The placement of each epoch, with the last time at which it was the newest.
     placements: BTreeMap<u64, (u64, Arc<View>)>,
+    /// The outdated placements of each machine by epoch, with the last time at which no leader could replace them.
+    outdated: BTreeMap<(Machine, u64), (u64, Arc<View>)>,
 }
 
 impl Failures {
@@ -123,6 +125,10 @@ impl World {
             if is_behind && self.env.failures.has_failed(Part::Copies(machine), now_ms) {
                 self.env.failures.note(Part::Process(machine), now_ms);
             }
+
+            if let Some(view) = view.filter(|_| is_behind && !self.reaches_leader(machine, now_ms)) {
+                self.env.failures.outdated.insert((machine, view.epoch()), (now_ms, view.clone()));
+            }
         }
 
         if let Some((_, view)) = &self.env.newest {
@@ -138,7 +144,8 @@ impl World {
             return false;
         }
 
-        let placements = self.env.failures.placements.values();
+        let outdated = self.env.failures.outdated.range((asked, 0)..(asked + 1, 0)).map(|(_, entry)| entry);
+        let placements = self.env.failures.placements.values().chain(outdated);
         let mut used = placements.filter(|(until_ms, _)| until_ms + PLACEMENT_MS >= since_ms);
         used.all(|(_, view)| has_majorities(&view.placement, |node| self.has_answered(node, asked, since_ms)))
     }
@@ -155,6 +162,12 @@ impl World {
         let home = leader.and_then(|node| self.env.home(node));
         let view = home.and_then(|home| self.slots[home].process.as_ref()?.view());
         view.is_some_and(|view| view.leader == leader)
+    }
+
+    /// Returns whether any leader could answer the machine `asked` from `since_ms` until now.
+    fn reaches_leader(&self, asked: Machine, since_ms: u64) -> bool {
+        let mut views = self.processes().filter_map(|(_, process)| process.view());
+        views.any(|view| view.leader == Some(view.me) && self.has_answered(view.me, asked, since_ms))
     }
 
     fn is_member(&self, node: NodeId) -> bool {

@@ -64,6 +64,12 @@ impl Ghost {
         self.1.lock().held = held;
     }
 
+    /// Stops requiring the rows of the series that satisfy `is_excused`, until they become durable again.
+    pub fn excuse(&self, is_excused: impl Fn(SeriesId) -> bool) {
+        let known = self.0.lock();
+        self.1.lock().excused.extend(known.keys().filter(|(id, _)| is_excused(*id)));
+    }
+
     /// Records rows as durable.
     fn keep(&self, rows: impl IntoIterator<Item = (SeriesId, i64, Value)>) {
         let (mut known, mut shards) = (self.0.lock(), self.1.lock());

@@ -74,7 +74,7 @@ impl World {
         let ms = self.rng.below(15_000);
         self.run_for(ms);
 
-        let lost: BTreeSet<NodeId> =
+        let mut lost: BTreeSet<NodeId> =
             victims.iter().filter_map(|machine| self.env.tenants[*machine]).collect();
         self.env.note(format_args!("-- {victims:?} are lost, and {survivors:?} remain"));
         // One of the nodes keeps its disk, and returns afterwards.
@@ -83,8 +83,8 @@ impl World {
         self.slots[returning].role = Role::Idle;
         victims.iter().for_each(|machine| self.wipe(*machine));
         self.env.network.heal();
-        let request = |dry_run| ClientRequest::AcceptLoss { nodes: lost.clone(), dry_run };
-        if !is_cut_off && self.demand(vec![(survivors[0], request(false))]).is_ok() {
+        let early_request = ClientRequest::AcceptLoss { nodes: lost.clone(), dry_run: false };
+        if !is_cut_off && self.demand(vec![(survivors[0], early_request)]).is_ok() {
             return Err("a loss is accepted at once".into());
         }
         if self.rng.percent(30) {
@@ -93,16 +93,19 @@ impl World {
         self.run_for(super::clients::PATIENCE_MS);
 
         // A node that has joined, but never received the control plane's log, cannot start again without its cluster.
-        // No copy can have reached it either, so nothing remains of the cluster.
-        let is_blank = |machine: &Machine| {
-            let process = self.slots[*machine].process.as_ref();
-            process.is_some_and(|process| process.view().is_none())
-                && self.env.ghosts[*machine].rows().is_empty()
-        };
-        if survivors == [self.slots.len() - 1] && survivors.iter().all(is_blank) {
+        // No copy can have reached it either, so the administrator names it too.
+        let joiner = self.slots.len() - 1;
+        let is_starting = self.slots[joiner].process.as_ref().is_some_and(|process| process.view().is_none());
+        if survivors.contains(&joiner) && is_starting && self.env.ghosts[joiner].rows().is_empty() {
+            survivors.retain(|machine| *machine != joiner);
+            lost.extend(self.env.tenants[joiner]);
+            self.wipe(joiner);
+        }
+        if survivors.is_empty() {
             return Ok(false);
         }
 
+        let request = |dry_run| ClientRequest::AcceptLoss { nodes: lost.clone(), dry_run };
         if !self.insist(&survivors, &request(true), 0)? {
             return Ok(false);
         }

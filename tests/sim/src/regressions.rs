@@ -151,4 +151,12 @@ pub const ALL: &[Regression] = &[
     ("a complete copy notices a missing block", 7_000_550),
     // The simulator knew this exception only by its message, but the leader came just before the timeout.
     ("the first write may spend its time waiting for a leader", 28_308_031_584),
+    // The sender's pause before each single refusal counted as a time of refusals, which postponed the standby.
+    ("one node that refuses writes does not postpone the rules", 10_617_500_699),
+    // The simulator expected a start to miss the blocks that a cancelled move had left behind.
+    ("the blocks of a cancelled move may vanish unnoticed", 528_285_330),
+    // The simulator expected a node to know a placement that no leader could have told it.
+    ("a node that was cut off needs a leader to learn of a move", 528_285_329),
+    // The simulator did not name a node as lost that had just joined and could not start again.
+    ("a node that has only just joined is named as lost", 20_528_285_296),
 ];

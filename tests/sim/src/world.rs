@@ -601,6 +601,7 @@ impl World {
                 self.env.rots = Some(machine);
                 let what = self.slots[machine].disk.lose_parts(&[LOG, BLOCKS]);
                 self.env.note(format_args!("{machine} has lost {what:?}"));
+                self.excuse_former_shards(machine);
             }
             // Nodes scheduled to join later were already started when the faults ended.
             Action::Enter(machine) if self.slots[machine].entered && !self.coming.contains(&machine) => {}
@@ -612,6 +613,15 @@ impl World {
             Action::Replicate(factor) => self.replicate(factor),
             Action::SlowDisk(machine, slow) => self.slots[machine].disk.set_slow(slow),
             Action::Outage(outage) => self.slots.iter_mut().for_each(|slot| slot.disk.set_outage(outage)),
+        }
+    }
+
+    /// Lets a machine lose the shards that it does not hold. The blocks of a cancelled move were never listed in
+    /// `contents`, so a start cannot miss them.
+    fn excuse_former_shards(&self, machine: Machine) {
+        if let (Some((_, view)), Some(node)) = (&self.env.newest, self.env.tenants[machine]) {
+            let held = view.held_by(node);
+            self.env.ghosts[machine].excuse(|id| !held.contains(id.shard(view.shards())));
         }
     }
 
