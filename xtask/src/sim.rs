@@ -5,20 +5,15 @@ use crate::test::FEATURES_PACKAGE;
 use crate::{peers, workspace};
 use anyhow::{Context, Result};
 use std::fs;
-use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Number of seeds that are run to collect the optimisation profile.
 const TRAINING_SEEDS: &str = "100";
-/// The first seed of the histories.
-const FIRST_HISTORY: u64 = 30_000_000_000;
-/// Number of seeds of each scenario among which a run of fresh seeds may begin.
-const FRESH_FIRST_MAX: u64 = 1_000_000_000;
 /// Numbers of fresh seeds and histories that `cargo xtask test --full` runs.
-const FULL_SEEDS: u64 = 4_000;
-const FULL_HISTORIES: u64 = 1_000;
+const FULL_SEEDS: &str = "4000";
+const FULL_HISTORIES: &str = "1000";
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -69,51 +64,35 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         optimised_simulator()
     };
 
-    let range = match (options.fresh, options.histories) {
-        (true, true) => fresh_histories(options.seeds),
-        (true, false) => fresh_seeds(options.seeds),
-        (false, true) if options.first < FIRST_HISTORY => range(FIRST_HISTORY + options.first, options.seeds),
-        (false, _) => range(options.first, options.seeds),
-    };
     match (options.seed, &options.script) {
         (_, Some(script)) => command.arg("--script").arg(std::path::absolute(script)?),
         (Some(seed), _) => command.arg("--seed").arg(seed.to_string()),
-        (None, None) => command.args(range).args(["--threads", &options.threads.to_string()]),
+        (None, None) => command
+            .args(["--first", &options.first.to_string()])
+            .args(["--seeds", &options.seeds.to_string()])
+            .args(["--threads", &options.threads.to_string()]),
     };
-    if options.trace {
-        command.arg("--trace");
-    }
-    if options.shrink {
-        command.arg("--shrink");
+    for (flag, is_set) in [
+        ("--trace", options.trace),
+        ("--shrink", options.shrink),
+        ("--histories", options.histories),
+        ("--fresh", options.fresh),
+    ] {
+        if is_set {
+            command.arg(flag);
+        }
     }
     forward(&mut command)
 }
 
 /// Runs a random range of seeds of each scenario in the optimised build.
 pub fn run_fresh_seeds() -> Result<()> {
-    must(optimised_simulator().args(fresh_seeds(FULL_SEEDS)))
+    must(optimised_simulator().args(["--fresh", "--seeds", FULL_SEEDS]))
 }
 
 /// Runs a random range of histories in the tests' build.
 pub fn run_histories() -> Result<()> {
-    must(debug_simulator()?.args(fresh_histories(FULL_HISTORIES)))
-}
-
-/// Returns the simulator's arguments for `count` seeds from `first` on.
-fn range(first: u64, count: u64) -> Vec<String> {
-    vec!["--first".into(), first.to_string(), "--seeds".into(), count.to_string()]
-}
-
-fn fresh_seeds(count: u64) -> Vec<String> {
-    [range(random_first(), count), vec!["--all-scenarios".into()]].concat()
-}
-
-fn fresh_histories(count: u64) -> Vec<String> {
-    range(FIRST_HISTORY + random_first(), count)
-}
-
-fn random_first() -> u64 {
-    RandomState::new().hash_one(0) % FRESH_FIRST_MAX
+    must(debug_simulator()?.args(["--fresh", "--histories", "--seeds", FULL_HISTORIES]))
 }
 
 /// Builds the simulator with debug assertions, and with the features of the tests, so that it shares their build.

@@ -7,6 +7,7 @@ use sim::Report;
 use sim::history::{self, Script};
 use sim::scenario;
 use sim::suite::{Tally, run_all};
+use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -28,6 +29,8 @@ fn run() -> Result<ExitCode> {
     let mut first = 0;
     let mut seeds = 1_000;
     let mut has_all_scenarios = false;
+    let mut has_histories = false;
+    let mut is_fresh = false;
     let mut threads = 2;
     let mut trace = false;
     #[cfg(feature = "planted-bugs")]
@@ -46,6 +49,8 @@ fn run() -> Result<ExitCode> {
             "--seeds" => seeds = number()?,
             "--threads" => threads = number()? as usize,
             "--all-scenarios" => has_all_scenarios = true,
+            "--histories" => has_histories = true,
+            "--fresh" => is_fresh = true,
             "--trace" => trace = true,
             "--script" => script = Some(read_script(&args.next().context("--script takes a file")?)?),
             "--shrink" => shrinks = true,
@@ -63,7 +68,7 @@ fn run() -> Result<ExitCode> {
                 );
             }
             _ => bail!(
-                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink, --first N, --seeds N, --all-scenarios and --threads N"
+                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink, --first N, --seeds N, --all-scenarios, --histories, --fresh and --threads N"
             ),
         }
     }
@@ -82,6 +87,14 @@ fn run() -> Result<ExitCode> {
         return print(&history::run(&script, trace));
     } else if let Some(seed) = seed {
         return print(&sim::run(seed, trace));
+    }
+
+    if is_fresh {
+        first = RandomState::new().hash_one(0) % scenario::OFFSET_MAX;
+        has_all_scenarios = !has_histories;
+    }
+    if has_histories && first < history::FIRST_SEED {
+        first += history::FIRST_SEED;
     }
 
     let mut ranges = vec![("seeds", first..first + seeds)];
