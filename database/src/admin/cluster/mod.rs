@@ -10,6 +10,7 @@ mod loss;
 mod status;
 
 use crate::resources::Environment;
+use bytes::Bytes;
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::REPORTED;
@@ -67,9 +68,8 @@ impl Cluster {
         subject: Subject,
         question: &[u8],
         timeout_ms: u64,
-    ) -> BTreeMap<NodeId, Option<Vec<u8>>> {
-        let answers = self.env.cluster.ask_peers(subject, question, timeout_ms).await;
-        answers.into_iter().map(|(node, answer)| (node, answer.map(Vec::from))).collect()
+    ) -> BTreeMap<NodeId, Option<Bytes>> {
+        self.env.cluster.ask_peers(subject, question, timeout_ms).await
     }
 
     /// Returns why this node cannot serve requests although other nodes can, if so.
