@@ -113,6 +113,8 @@ pub enum FailureReason {
     Stale(u64),
     /// The replica still has this older placement epoch.
     Behind(u64),
+    /// Series were deleted or expired between the replica's digests and the fetch.
+    Changed,
     TimedOut,
     /// The replica was unreachable or reported an error.
     Failed(String),
@@ -127,6 +129,7 @@ impl fmt::Display for FailureReason {
             FailureReason::NotHeld => f.write_str("it holds no copy"),
             FailureReason::Stale(epoch) => write!(f, "it knows the newer placement {epoch}"),
             FailureReason::Behind(epoch) => write!(f, "it knows only the older placement {epoch}"),
+            FailureReason::Changed => f.write_str("it lost series while it was read"),
             FailureReason::TimedOut => f.write_str("timed out"),
             FailureReason::Failed(what) => f.write_str(what),
             FailureReason::Malformed(what) => write!(f, "its answer was refused: {what}"),
@@ -393,16 +396,25 @@ impl Coordinator {
         self.names.get(&node).cloned().unwrap_or_else(|| name(node, ""))
     }
 
-    /// Returns whether any request failed because a placement change has not yet reached every node.
+    /// Returns whether any request failed because a placement change or a deletion has not yet reached every node.
     pub fn is_behind(&self) -> bool {
-        self.shards.values().flat_map(|reading| &reading.tried).any(Tried::has_other_placement)
+        let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
+        tried.any(|one| {
+            one.has_other_placement() || matches!(one.state, State::Failed(FailureReason::Changed))
+        })
     }
 
-    /// Returns whether every shard that `node` responded for has a replica that has not been asked yet, and `is_fit`.
+    /// Returns whether every shard that `node` responded for has enough other replicas that have responded, or that
+    /// may still respond and satisfy `is_fit`.
     pub(super) fn can_do_without(&self, node: NodeId, is_fit: impl Fn(NodeId) -> bool) -> bool {
         let answered = |reading: &&Reading| reading.tried.iter().any(|t| t.node == node && t.is_answered());
-        let spare = |reading: &Reading| reading.candidates.iter().any(|node| is_fit(*node));
-        self.shards.values().filter(answered).all(spare)
+        let has_enough = |reading: &Reading| {
+            let others = reading.tried.iter().filter(|tried| tried.node != node);
+            let asked =
+                others.filter(|tried| reading.counts(tried) || tried.is_pending() && is_fit(tried.node));
+            asked.count() + reading.candidates.iter().filter(|node| is_fit(**node)).count() >= reading.need
+        };
+        self.shards.values().filter(answered).all(has_enough)
     }
 
     /// Returns the outcome, or `None` while it is undecided.
@@ -540,6 +552,10 @@ impl Tried {
         matches!(self.state, State::Failed(Stale(_) | Behind(_) | NotHeld))
     }
 
+    fn is_pending(&self) -> bool {
+        matches!(self.state, State::Pending { .. })
+    }
+
     fn is_answered(&self) -> bool {
         matches!(self.state, State::Answered { .. })
     }
@@ -580,7 +596,7 @@ impl Reading {
     }
 
     fn is_pending(&self) -> bool {
-        self.tried.iter().any(|t| matches!(t.state, State::Pending { .. }))
+        self.tried.iter().any(Tried::is_pending)
     }
 
     fn is_met(&self) -> bool {
@@ -589,7 +605,7 @@ impl Reading {
 
     /// Returns whether the quorum is met once all pending requests are answered.
     fn may_be_met(&self) -> bool {
-        let pending = || self.tried.iter().filter(|t| matches!(t.state, State::Pending { .. }));
+        let pending = || self.tried.iter().filter(|tried| tried.is_pending());
         let is_whole_pending = pending().any(|t| matches!(t.state, State::Pending { mode: Mode::Whole, .. }));
         self.have() + pending().count() >= self.need && (self.has_whole() || is_whole_pending)
     }

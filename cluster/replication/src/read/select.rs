@@ -183,7 +183,7 @@ impl Fetch {
                     return Err(why);
                 }
                 if self.wanted.values().any(|series| !series.has_arrived) {
-                    return Err(FailureReason::Failed("it lost series while it was read".into()));
+                    return Err(FailureReason::Changed);
                 }
                 self.incoming.open = false;
             }

@@ -650,6 +650,7 @@ fn put_why(out: &mut Writer, why: &FailureReason) {
         FailureReason::Stale(epoch) => (2, *epoch, ""),
         FailureReason::Behind(epoch) => (3, *epoch, ""),
         FailureReason::TimedOut => (4, 0, ""),
+        FailureReason::Changed => unreachable!("BUG: only the reader can notice a change"),
         FailureReason::Failed(text) => (5, 0, &text[..]),
         FailureReason::Malformed(text) => (6, 0, &text[..]),
     };

@@ -364,6 +364,41 @@ fn a_silent_fetch_is_given_up_where_another_copy_is_well() {
 }
 
 #[test]
+fn replica_that_was_asked_as_a_hedge_can_take_over_a_fetch() {
+    let world = World::new(3, 3, 1);
+    let mut coordinator = Coordinator::new(&world.view, &ShardSet::all(1), world.plan());
+    let mut asks = coordinator.step(0, ReadEvent::Tick);
+    asks.extend(coordinator.step(60, ReadEvent::Tick));
+    assert_eq!(asks.len(), 3);
+
+    for ask in &asks {
+        let answer =
+            ReadEvent::Answered { number: ask.number, shards: ShardSet::all(1), refused: Vec::new() };
+        coordinator.step(61, answer);
+    }
+    assert!(coordinator.can_do_without(NodeId(2), |_| true));
+}
+
+#[test]
+fn read_is_retried_if_the_only_peer_deletes_a_series_before_the_fetch() {
+    let mut world = world();
+    world.view.nodes.get_mut(&NodeId(3)).unwrap().health = cluster_core::view::Health::Down;
+    let (mut select, number, to, request) = fetching(&world);
+
+    let mut emptied = World::new(3, 3, world.view.shards());
+    emptied.view = world.view.clone();
+    let mut effects = Vec::new();
+    for chunk in emptied.answer(to, &request).into_iter().flatten() {
+        effects.extend(select.step(0, Event::Chunk { number, bytes: chunk }));
+    }
+    for effect in effects {
+        let Effect::Send { number, .. } = effect else { panic!("{effect:?}") };
+        select.step(0, Event::Failed { number, why: "connection refused".into() });
+    }
+    assert!(select.is_behind());
+}
+
+#[test]
 fn requests_round_trip_and_every_cut_is_refused() {
     let matchers =
         vec![Matcher::equal("a", "b"), Matcher::new("c", model::MatchOp::NotMatches, "x.*|\\d").unwrap()];
