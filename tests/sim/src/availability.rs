@@ -26,7 +26,7 @@ const PLACEMENT_MS: u64 = 1_000;
 pub enum Part {
     /// Fails while it does not serve, is paused, lacks memory, or its disk keeps it from storing the newest placement.
     Process(Machine),
-    /// The copies on a machine. They fail while its disk is full, stalled, failing or damaged.
+    /// The copies on a machine. They fail while its disk is full, stalled, failing or damaged, or its log's queue is full.
     Copies(Machine),
     /// Fails while it is so far behind that current samples seem to come from the future.
     Clock(Machine),

@@ -3,6 +3,7 @@
 
 use super::node::{Host, Process};
 use super::values::{Values, rows};
+use crate::availability::Part;
 use crate::capacity::Buffer;
 use model::value::Value;
 use model::{
@@ -119,7 +120,12 @@ impl Ghosted {
 
     fn watch_refusal(&self, batch: &Batch, error: &Error) {
         match error {
-            Error::Busy(Busy::LogBacklog) => self.host.note_full(Buffer::Log),
+            Error::Busy(Busy::LogBacklog) => {
+                self.host.note_full(Buffer::Log);
+                // The client may be told the error of another replica.
+                self.host
+                    .later(|_, out| out.env.failures.note(Part::Copies(out.me), out.env.schedule.now_ms()));
+            }
             Error::Busy(Busy::HeadFull | Busy::Memory) => {
                 self.host.note_full(Buffer::Memory);
                 // Only the series that need more memory are refused, and the error does not name them.

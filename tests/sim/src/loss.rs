@@ -112,7 +112,10 @@ impl World {
         let plan = self.env.loss_plan.take().expect("BUG: a dry run has no plan");
         excuse(&mut self.env, &plan)?;
         self.env.abandoned.clone_from(&lost);
-        self.insist(&survivors, &request(false), 30)?;
+        // The cluster may have healed itself since the dry run.
+        if !self.insist(&survivors, &request(false), 30)? {
+            return Ok(false);
+        }
         self.removed += lost.len() as u64;
         self.insist(&survivors, &request(false), 0)?;
         if self.env.loss_plan.take().is_some_and(|plan| !plan.nodes.is_empty() || plan.recovery.is_some()) {

@@ -159,4 +159,14 @@ pub const ALL: &[Regression] = &[
     ("a node that was cut off needs a leader to learn of a move", 528_285_329),
     // The simulator did not name a node as lost that had just joined and could not start again.
     ("a node that has only just joined is named as lost", 20_528_285_296),
+    // Only a replica that had not been asked yet counted as a replacement, so the read waited until its deadline.
+    ("a replica that was a hedge takes over a silent fetch", 610_000_833),
+    // The deletion removed a series between the digests and the fetch, and the third replica was down.
+    ("a read outlasts a concurrent deletion", 610_001_226),
+    // The simulator knew a full queue only by its message, but the client was told the error of another replica.
+    ("a full log and a starting replica leave no majority", 610_000_553),
+    // The simulator took a loss for accepted that had ceased to be one.
+    ("a loss may end between the dry run and the request", 20_610_000_349),
+    // The simulator sent all series in one write, whose tiny frames took longer than the write timeout.
+    ("writes beside a sick node fit into their timeout", 26_610_000_335),
 ];

@@ -22,6 +22,8 @@ use std::sync::Arc;
 pub const FIRST_SEED: u64 = 26_000_000_000;
 /// Time within which the other nodes must name the sick one.
 const NAMED_MS: u64 = 30_000;
+/// Maximum number of rows in one write. With small frames, more would not be sent within the write timeout.
+const WRITE_ROWS_MAX: usize = 12;
 /// Maximum duration of a sickness.
 const SICK_MS: u64 = 150_000;
 
@@ -152,14 +154,15 @@ impl World {
         let now = EPOCH_MS + self.env.schedule.now_ms() as i64;
         let range = (now - 10_000, now);
         let requests = machines.iter().flat_map(|&machine| {
-            let rows =
-                (0..self.env.values.len()).map(|series| Row { series, t: now - machine as i64, version: 0 });
-            let requests = [
-                ClientRequest::Write { rows: rows.collect(), consistency: None },
+            let row = |series| Row { series, t: now - machine as i64, version: 0 };
+            let rows = Vec::from_iter((0..self.env.values.len()).map(row));
+            let write = |rows: &[Row]| ClientRequest::Write { rows: rows.to_vec(), consistency: None };
+            let mut requests = Vec::from_iter(rows.chunks(WRITE_ROWS_MAX).map(write));
+            requests.extend([
                 ClientRequest::Read { which: 0, range, consistency: None, partial: false },
                 ClientRequest::Look { what: LookupKind::Series, which: 0, range, consistency: None },
-            ];
-            requests.map(|request| (machine, request))
+            ]);
+            requests.into_iter().map(move |request| (machine, request))
         });
         let requests = requests.collect();
         self.demand(requests)?;
