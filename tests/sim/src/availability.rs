@@ -24,7 +24,7 @@ const PLACEMENT_MS: u64 = 1_000;
 /// A part of the cluster that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// Fails while it does not serve, is paused, lacks memory, or its disk keeps it from storing the newest placement.
+    /// Fails while it does not serve, is paused, lacks memory, or cannot learn or store the newest placement.
     Process(Machine),
     /// The copies on a machine. They fail while its disk is full, stalled, failing or damaged, or its log's queue is full.
     Copies(Machine),
@@ -45,8 +45,6 @@ pub struct Failures {
     until_ms: BTreeMap<Part, u64>,
     /// The placement of each epoch, with the last time at which it was the newest.
     placements: BTreeMap<u64, (u64, Arc<View>)>,
-    /// The outdated placements of each machine by epoch, with the last time at which no leader could replace them.
-    outdated: BTreeMap<(Machine, u64), (u64, Arc<View>)>,
 }
 
 impl Failures {
@@ -126,8 +124,9 @@ impl World {
                 self.env.failures.note(Part::Process(machine), now_ms);
             }
 
-            if let Some(view) = view.filter(|_| is_behind && !self.reaches_leader(machine, now_ms)) {
-                self.env.failures.outdated.insert((machine, view.epoch()), (now_ms, view.clone()));
+            // Only a leader can tell it a placement that it has missed.
+            if is_behind && !self.reaches_leader(machine, now_ms) {
+                self.env.failures.note(Part::Process(machine), now_ms + PLACEMENT_MS);
             }
         }
 
@@ -144,8 +143,7 @@ impl World {
             return false;
         }
 
-        let outdated = self.env.failures.outdated.range((asked, 0)..(asked + 1, 0)).map(|(_, entry)| entry);
-        let placements = self.env.failures.placements.values().chain(outdated);
+        let placements = self.env.failures.placements.values();
         let mut used = placements.filter(|(until_ms, _)| until_ms + PLACEMENT_MS >= since_ms);
         used.all(|(_, view)| has_majorities(&view.placement, |node| self.has_answered(node, asked, since_ms)))
     }

@@ -169,4 +169,6 @@ pub const ALL: &[Regression] = &[
     ("a loss may end between the dry run and the request", 20_610_000_349),
     // The simulator sent all series in one write, whose tiny frames took longer than the write timeout.
     ("writes beside a sick node fit into their timeout", 26_610_000_335),
+    // The simulator counted a copy whose node was cut off from the leader, and had missed a placement.
+    ("a copy under an outdated placement is no part of a majority", 28_431_087_855),
 ];
