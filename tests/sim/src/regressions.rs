@@ -171,4 +171,6 @@ pub const ALL: &[Regression] = &[
     ("writes beside a sick node fit into their timeout", 26_610_000_335),
     // The simulator counted a copy whose node was cut off from the leader, and had missed a placement.
     ("a copy under an outdated placement is no part of a majority", 28_431_087_855),
+    // Each round copied the same blocks, which a local merge had replaced, and then lost its peers.
+    ("a fill does not copy its merged blocks forever", 4_761_649),
 ];

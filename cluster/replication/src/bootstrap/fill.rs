@@ -187,7 +187,8 @@ impl Fill {
     /// Records the local block ids and window digests, and chooses the blocks to fetch for each window.
     pub fn surveyed(&mut self, ids: Vec<u128>, digests: Vec<Digest>) {
         self.phase = Phase::Copying;
-        self.here = ids.into_iter().collect();
+        // A merge may have replaced the blocks of earlier rounds. Copying them again would count as progress forever.
+        self.here.extend(ids);
         self.digests = digests;
         (0..self.windows.len()).for_each(|at| self.choose(at));
     }
@@ -291,5 +292,38 @@ impl Fill {
     /// Returns the number of windows that have not been transferred completely.
     pub fn missed(&self) -> u64 {
         self.windows.iter().filter(|window| !window.is_filled).count() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::TimeRange;
+
+    #[test]
+    fn block_is_not_copied_again_after_a_local_merge() {
+        let span = TimeRange::new(0, 9);
+        let block = SealedBlock {
+            id: 7,
+            range: span,
+            span,
+            samples: 1,
+            bytes: 99,
+            tail_bytes: 9,
+            seal: 1,
+            digest: None,
+        };
+        let peers = [NodeId(2)];
+        let mut fill = Fill::new(Shard(0), 1, 1, &peers);
+        let mut round = |local_ids| {
+            fill.list_again(&peers, 0);
+            fill.listed(peers[0], vec![block], false);
+            fill.divide();
+            fill.surveyed(local_ids, Vec::new());
+            let copied = Vec::from_iter(fill.copies.keys().copied());
+            copied.iter().for_each(|key| fill.finished(*key));
+            copied.len()
+        };
+        assert_eq!([round(Vec::new()), round(vec![8])], [1, 0]);
     }
 }
