@@ -173,4 +173,6 @@ pub const ALL: &[Regression] = &[
     ("a copy under an outdated placement is no part of a majority", 28_431_087_855),
     // Each round copied the same blocks, which a local merge had replaced, and then lost its peers.
     ("a fill does not copy its merged blocks forever", 4_761_649),
+    // The survivor was cut off while a third copy was added, and said that every write had needed it.
+    ("an outdated survivor does not promise that nothing is missing", 20_004_761_026),
 ];

@@ -42,7 +42,7 @@ pub struct AffectedShard {
     /// The remaining nodes that have a replica, even an incomplete one.
     pub remaining: Vec<NodeId>,
     /// Acknowledged samples may be missing if their timestamp, or the time of their write, is at least this.
-    /// `i64::MIN` if nothing narrows it down, and `None` if the remaining replicas overlap every majority.
+    /// `i64::MIN` if nothing narrows it down, and `None` if the remaining replicas are known to overlap every majority.
     pub missing_from: Option<Timestamp>,
 }
 
@@ -78,13 +78,13 @@ impl Surveys {
                 "this node is behind, and does not know node {id} ({address}); run the command at node {newest}"
             ));
         }
+        let can_elect = self.can_elect(&state, &remaining);
         let shards = (0..state.cluster().shards).map(|shard| Shard(shard as u16));
-        let shards: Vec<_> = shards.filter_map(|shard| self.affected(&state, shard, &remaining)).collect();
+        let shards: Vec<_> =
+            shards.filter_map(|shard| self.affected(&state, shard, &remaining, can_elect)).collect();
         let loss = Loss { nodes: nodes.keys().map(Id::of).collect(), at_ms, epoch_min: 0 };
         let recovery = match remaining.keys().next() {
-            Some(first) if !self.can_elect(&state, &remaining) => {
-                Some((*first, self.recovery(state, loss.clone(), *first)?))
-            }
+            Some(first) if !can_elect => Some((*first, self.recovery(state, loss.clone(), *first)?)),
             _ if shards.is_empty() && !nodes.is_empty() => {
                 return conflict(
                     "there is no loss to accept: every shard and the control plane have a majority without these \
@@ -133,6 +133,7 @@ impl Surveys {
         state: &State,
         shard: Shard,
         remaining: &BTreeMap<NodeId, String>,
+        can_elect: bool,
     ) -> Option<AffectedShard> {
         let (replicas, holding) = (state.placement().replicas(shard), state.placement().holding(shard));
         if is_available(replicas, |node| remaining.contains_key(&node)) {
@@ -150,8 +151,12 @@ impl Surveys {
             holding.iter().filter(|node| !remaining.contains(node)).map(unknown_from).collect();
         lost.sort_unstable_by_key(|from| Reverse(*from));
         let lacking = blocking(holding.len()).saturating_sub(holding.len() - lost.len());
-        let missing_from = lost[..lacking].last().map(|from| Timestamp(*from));
-        Some(AffectedShard { shard, remaining, missing_from })
+        let mut missing_from = lost[..lacking].last().copied();
+        // Lost nodes that had the control plane may have added copies unseen, and then needed no remaining one.
+        if !can_elect {
+            missing_from = missing_from.or(lost.first().copied()).or(Some(i64::MIN));
+        }
+        Some(AffectedShard { shard, remaining, missing_from: missing_from.map(Timestamp) })
     }
 
     fn recovery(&self, mut state: State, loss: Loss, founder: NodeId) -> Result<Recovery, Refusal> {

@@ -73,6 +73,13 @@ fn nothing_is_missing_if_every_write_needed_the_remaining_copy() {
 }
 
 #[test]
+fn samples_may_be_missing_if_the_lost_nodes_could_change_the_placement() {
+    let compared = vec![Compared { shard: 0, peer: id(2), until_ms: 100 }];
+    let plan = plan(&[(1, &Survey { compared, ..survey(&cluster(2, 2), &[2]) })], &[2]).unwrap();
+    assert_eq!(plan.shards[0].missing_from, Some(Timestamp(101)));
+}
+
+#[test]
 fn a_recovery_starts_from_the_newest_state_at_the_first_node_and_is_not_repeated() {
     let old = cluster(4, 3);
     let mut new = old.clone();
