@@ -10,8 +10,8 @@ pub fn check(bytes: &[u8]) -> bool {
     let mut arrivals = own();
     arrivals.merge(NOW_MS, other);
     assert!(arrivals.usual_delay_ms(NOW_MS).is_some_and(|ms| (0..=60_000).contains(&ms)));
-    assert!(arrivals.last_ms().max(arrivals.refused_ms).max(arrivals.failover_ms) < NOW_MS + 5_000);
-    assert!(arrivals.refusals().start < arrivals.refused_ms + 1_000);
+    assert!(arrivals.last_ms().max(arrivals.refusals().end).max(arrivals.failover_ms) < NOW_MS + 5_000);
+    assert!(arrivals.refusals().start < arrivals.refusals().end + 1_000);
     true
 }
 
@@ -24,6 +24,6 @@ fn own() -> Arrivals {
     for now_ms in [NOW_MS - 30_000, NOW_MS - 15_000, NOW_MS] {
         arrivals.record(now_ms, 5_000);
     }
-    arrivals.refused_ms = NOW_MS;
+    arrivals.record_refusal(NOW_MS);
     arrivals
 }
