@@ -6,6 +6,7 @@
 use super::checks::Check;
 use super::clients::Attempt;
 use super::network::Machine;
+use super::program::WRITE_TIMEOUT;
 use super::world::World;
 use cluster_core::placement::{NodeId, Placement, ReplicaState};
 use cluster_core::view::View;
@@ -43,6 +44,8 @@ pub struct Failures {
     inspected_ms: u64,
     /// The last time at which each part was failing.
     until_ms: BTreeMap<Part, u64>,
+    /// The delay of the last timely message on each link.
+    delays_ms: BTreeMap<(Machine, Machine), u64>,
     /// The placement of each epoch, with the last time at which it was the newest.
     placements: BTreeMap<u64, (u64, Arc<View>)>,
 }
@@ -52,6 +55,17 @@ impl Failures {
     pub fn note(&mut self, part: Part, until_ms: u64) {
         let known = self.until_ms.entry(part).or_default();
         *known = until_ms.max(*known);
+    }
+
+    pub fn note_delay(&mut self, from: Machine, to: Machine, delay_ms: u64) {
+        self.delays_ms.insert((from, to), delay_ms);
+    }
+
+    /// Returns the time that a request may need for its attempts: two round trips under each placement that it met.
+    fn attempts_ms(&self, &Attempt { machine, since_ms }: &Attempt) -> u64 {
+        let delays_ms = self.delays_ms.range((machine, 0)..(machine + 1, 0)).map(|(_, delay_ms)| *delay_ms);
+        let placements = self.placements.values().filter(|(until_ms, _)| *until_ms >= since_ms).count();
+        2 * 2 * delays_ms.max().unwrap_or(0) * placements as u64
     }
 
     fn has_failed(&self, part: Part, since_ms: u64) -> bool {
@@ -77,7 +91,9 @@ impl World {
     }
 
     /// Returns whether guarantee F9 allows a request that ends now to fail with the error `why`.
-    pub fn may_fail(&mut self, &Attempt { machine, since_ms }: &Attempt, why: &str) -> bool {
+    pub fn may_fail(&mut self, attempt: &Attempt, why: &str) -> bool {
+        let Attempt { machine, since_ms } = *attempt;
+        let elapsed_ms = self.env.schedule.now_ms() - since_ms;
         let is = |busy: Busy| why.contains(&busy.to_string());
         !self.had_majority(machine, since_ms)
             || is(Busy::NoLeaderForFirstWrite)
@@ -85,6 +101,7 @@ impl World {
             // A leader that comes just before the timeout leads to another error.
             || self.env.failures.has_failed(Part::FirstWrite(machine), since_ms)
             || is(Busy::ClockUncertain) && self.env.failures.has_failed(Part::Clock(machine), since_ms)
+            || (WRITE_TIMEOUT.as_millis() as u64..=self.env.failures.attempts_ms(attempt)).contains(&elapsed_ms)
             || self.env.swarm.capacities.explain(why)
     }
 

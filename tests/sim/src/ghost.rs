@@ -118,14 +118,19 @@ impl Ghosted {
         self.series.iter().any(|(known, _)| *known == id)
     }
 
+    /// Records that the copies fail now. They may work again before the next inspection.
+    fn note_failure(&self) {
+        self.host.later(|_, out| out.env.failures.note(Part::Copies(out.me), out.env.schedule.now_ms()));
+    }
+
     fn watch_refusal(&self, batch: &Batch, error: &Error) {
         match error {
             Error::Busy(Busy::LogBacklog) => {
                 self.host.note_full(Buffer::Log);
                 // The client may be told the error of another replica.
-                self.host
-                    .later(|_, out| out.env.failures.note(Part::Copies(out.me), out.env.schedule.now_ms()));
+                self.note_failure();
             }
+            Error::ReadOnly { .. } => self.note_failure(),
             Error::Busy(Busy::HeadFull | Busy::Memory) => {
                 self.host.note_full(Buffer::Memory);
                 // Only the series that need more memory are refused, and the error does not name them.
@@ -386,7 +391,7 @@ impl Replica for Ghosted {
     fn commit(&self) -> Result<(), Error> {
         // Rows stay pending after a failed commit: the engine flushes them before it replaces a log that hit a full
         // disk.
-        Replica::commit(&*self.engine)?;
+        Replica::commit(&*self.engine).inspect_err(|_| self.note_failure())?;
         let pending = std::mem::take(&mut *self.pending.lock());
         self.ghost.keep(pending);
         Ok(())

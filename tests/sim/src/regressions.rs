@@ -175,4 +175,8 @@ pub const ALL: &[Regression] = &[
     ("a fill does not copy its merged blocks forever", 4_761_649),
     // The survivor was cut off while a third copy was added, and said that every write had needed it.
     ("an outdated survivor does not promise that nothing is missing", 20_004_761_026),
+    // The simulator allowed no time for the attempts under four placements, at a round trip of 880 ms.
+    ("each placement costs a distant write its round trips", 463_264_666),
+    // The log failed and was replaced between two inspections of the simulator.
+    ("a short failure of a log counts", 266_443_049),
 ];

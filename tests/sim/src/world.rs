@@ -214,8 +214,9 @@ impl Out<'_> {
         let distance_ms = if env.swarm.has_small_frames() { 0 } else { ROUND_TRIP_MS_MAX / 2 };
         let timely_ms = distance_ms + env.swarm.network.delay_most_ms;
         let delay_ms = arrivals.iter().copied().min();
-        if delay_ms.is_none_or(|delay_ms| delay_ms > timely_ms) {
-            env.failures.note(Part::Link(me, to), env.schedule.now_ms() + delay_ms.unwrap_or(0));
+        match delay_ms {
+            Some(delay_ms) if delay_ms <= timely_ms => env.failures.note_delay(me, to, delay_ms),
+            _ => env.failures.note(Part::Link(me, to), env.schedule.now_ms() + delay_ms.unwrap_or(0)),
         }
 
         for (packet, delay) in std::iter::repeat_n(packet, arrivals.len()).zip(arrivals) {

@@ -34,7 +34,7 @@ pub const DATA: &str = "/data";
 pub const FUTURE_MS: u64 = 600_000;
 /// Time span of a new block in runs that test compaction. Five such spans make up the two hours that repair compares.
 pub const SHORT_WINDOW_MS: i64 = 1_440_000;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum total size of a node's hints for all its peers.
 const HINT_BYTES_MAX: u64 = 64 << 10;
