@@ -23,7 +23,12 @@ pub fn take(bytes: &[u8]) -> Option<(u64, &[u8])> {
     if first < 0x80 {
         return Some((u64::from(first), rest));
     }
-    take_long(bytes)
+    match rest.split_first() {
+        Some((&second, rest)) if second < 0x80 => {
+            Some((u64::from(first & 0x7f) | u64::from(second) << 7, rest))
+        }
+        _ => take_long(bytes),
+    }
 }
 
 fn take_long(bytes: &[u8]) -> Option<(u64, &[u8])> {
