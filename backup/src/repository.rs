@@ -364,7 +364,7 @@ impl Repository {
         };
         let mut verify = || {
             let reader = Reader::open_as(
-                &Files::with_ledger(scratch.vfs.clone(), CACHE_BYTES, ledger.clone()),
+                &Files::with_limits(scratch.vfs.clone(), CACHE_BYTES, Files::OPEN_MAX, ledger.clone()),
                 &scratch.path,
             )?;
             // Verification rebuilds the index.

@@ -60,7 +60,7 @@ impl Database {
     }
 
     /// Returns the periodic work of the engine's threads.
-    pub fn chores(&self) -> [Chore; 4] {
+    pub fn chores(&self) -> [Chore; 5] {
         Chore::all(self.retention.clone(), self.queries.clone())
     }
 

@@ -9,6 +9,9 @@ use std::path::Path;
 /// File descriptors reserved for everything except HTTP connections, such as blocks, the WAL and peer connections.
 const FILES_OTHER: u64 = 1000;
 
+/// Maximum number of further files that stay open for reads. A day of 256 shards has about as many.
+const FILES_CACHED_MAX: u64 = 4096;
+
 /// Memory budget that one connection needs. Its buffers take up to a third of this.
 const BUDGET_BYTES_PER_CONNECTION: u64 = 192 << 10;
 
@@ -29,6 +32,12 @@ fn files_max() -> u64 {
 /// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
     connections_of(connections_in_memory(config) * ports(config), files_max()) / ports(config)
+}
+
+/// Returns the number of file descriptors that can keep blocks open: half of those that nothing else may need.
+pub fn spare_files(config: &Config) -> usize {
+    let needed = FILES_OTHER + connections_in_memory(config) * ports(config);
+    (files_max().saturating_sub(needed) / 2).min(FILES_CACHED_MAX) as usize
 }
 
 fn ports(config: &Config) -> u64 {

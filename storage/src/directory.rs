@@ -1,7 +1,7 @@
 //! The layout of a data directory, and the file operations that the engine's parts share.
 //!
 //! Every name that the engine gives a file or folder is here. [`disk::log`] names the segments of a log, and
-//! [`crate::block`] names the blocks and their partial copies.
+//! [`crate::block`] names the blocks, their partial copies and the catalogs.
 
 use crate::note::{self, Note};
 use crate::{Error, Result};
@@ -31,6 +31,7 @@ pub(crate) const EXEMPLARS_FOLDER: &str = "exemplars";
 pub(crate) const QUARANTINE_FOLDER: &str = "quarantine";
 const WAL_FOLDER: &str = "wal";
 const BLOCKS_FOLDER: &str = "blocks";
+const CATALOGS_FOLDER: &str = "catalogs";
 /// The ending of a complete block.
 pub(crate) const BLOCK_SUFFIX: &str = ".block";
 /// The ending of a file that is still being written.
@@ -63,6 +64,10 @@ impl Directory {
 
     pub fn blocks(&self, shard: model::Shard) -> PathBuf {
         self.path.join(BLOCKS_FOLDER).join("default").join(shard.0.to_string())
+    }
+
+    pub fn catalogs(&self) -> PathBuf {
+        self.path.join(CATALOGS_FOLDER)
     }
 
     /// Returns the folder with an empty file for each shard that a snapshot covers.

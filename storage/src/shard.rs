@@ -8,6 +8,7 @@
 //! for a fixed number of them. `docs/decisions/0020-compact-log.md` lists the exceptions.
 
 use crate::block;
+use crate::block::catalog::{Catalog, Group};
 use crate::engine::{Additions, Counted, Digests, Summarized};
 use crate::head::{Head, Leftover};
 use disk::log::{Log, Position};
@@ -35,6 +36,10 @@ impl ShardStore {
     /// Returns a copy of the current block list.
     pub fn blocks(&self) -> Vec<Arc<block::Reader>> {
         self.state.lock().blocks.to_vec()
+    }
+
+    pub fn catalogs(&self) -> Vec<Arc<Catalog>> {
+        self.state.lock().blocks.catalogs()
     }
 
     /// Counts the samples in the head.
@@ -154,17 +159,38 @@ pub(crate) struct State {
 
 /// The sealed blocks of a shard. Only [`State::change_blocks`] replaces the list. Flushed samples leave the head
 /// after their blocks are listed, so a reader that takes the list after the head never misses a sample.
-pub(crate) struct Blocks(Arc<[Arc<block::Reader>]>);
+pub(crate) struct Blocks {
+    all: Arc<[Arc<block::Reader>]>,
+    /// The same blocks, divided by their catalogs.
+    groups: Arc<[Group]>,
+}
 
 impl Blocks {
     /// Wraps the blocks found when the data directory is opened.
     pub fn opened(blocks: Vec<Arc<block::Reader>>) -> Blocks {
-        Blocks(blocks.into())
+        Blocks { groups: Group::divide(&blocks, []).into(), all: blocks.into() }
     }
 
     /// Returns the current list. Every change allocates a new list, so pointer equality detects changes.
     pub fn shared(&self) -> &Arc<[Arc<block::Reader>]> {
-        &self.0
+        &self.all
+    }
+
+    pub fn groups(&self) -> &Arc<[Group]> {
+        &self.groups
+    }
+
+    pub fn catalogs(&self) -> Vec<Arc<Catalog>> {
+        self.groups.iter().filter_map(Group::catalog).cloned().collect()
+    }
+
+    /// Replaces the catalogs with those of `catalogs` whose blocks are listed.
+    pub fn set_catalogs(&mut self, catalogs: Vec<Arc<Catalog>>) {
+        self.groups = Group::divide(&self.all, catalogs).into();
+    }
+
+    pub fn has_ids(&self, ids: &[u128]) -> bool {
+        ids.iter().all(|id| self.all.iter().any(|block| block.meta().id == *id))
     }
 }
 
@@ -172,7 +198,7 @@ impl Deref for Blocks {
     type Target = [Arc<block::Reader>];
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.all
     }
 }
 
@@ -203,7 +229,8 @@ impl State {
         }
         add.retain(|block| !stay.iter().any(|other| other.meta().path == block.meta().path));
         if !remove.is_empty() || !add.is_empty() {
-            self.blocks = Blocks(stay.into_iter().chain(add).collect());
+            self.blocks.all = stay.into_iter().chain(add).collect();
+            self.blocks.set_catalogs(self.blocks.catalogs());
         }
         if let Some(range) = differs {
             self.changed(now, range);

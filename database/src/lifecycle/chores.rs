@@ -1,4 +1,4 @@
-//! The engine's periodic work: flushes and retention, memory relief, compaction and scrubbing.
+//! The engine's periodic work: flushes and retention, memory relief, compaction, catalogs and scrubbing.
 
 use super::Retention;
 use crate::read::Queries;
@@ -26,7 +26,7 @@ pub struct Chore {
 }
 
 impl Chore {
-    pub(crate) fn all(retention: Arc<Retention>, queries: Arc<Queries>) -> [Chore; 4] {
+    pub(crate) fn all(retention: Arc<Retention>, queries: Arc<Queries>) -> [Chore; 5] {
         let period_ms = common::time::millis(retention.env.settings().scrub_period);
         let catalog = retention.catalog.clone();
         let chore = |name, work: Box<Work>| {
@@ -45,6 +45,10 @@ impl Chore {
                 ..chore("relieve", Box::new(move |engine, _| relieve(engine, &queries)))
             },
             Chore { is_low_priority: true, ..chore("compact", Box::new(compact)) },
+            Chore {
+                is_low_priority: true,
+                ..chore("catalog", Box::new(|engine, continues| engine.write_catalogs(continues)))
+            },
             chore("scrub", Box::new(move |engine, continues| scrub(engine, period_ms, continues))),
         ]
     }

@@ -12,8 +12,8 @@ use std::time::Duration;
 pub struct Workers {
     engine: Arc<storage::Engine>,
     commit: std::thread::JoinHandle<()>,
-    /// The maintenance, relief, compaction and scrub threads. Dropping a sender stops its thread.
-    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 4],
+    /// The thread of each chore. Dropping a sender stops its thread.
+    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 5],
     /// Tells a running compaction to stop at the next series.
     is_stopping: Arc<AtomicBool>,
 }
@@ -22,7 +22,7 @@ pub struct Workers {
 const NICE: i32 = 10;
 
 impl Workers {
-    pub(crate) fn start(env: &Environment, chores: [Chore; 4]) -> Workers {
+    pub(crate) fn start(env: &Environment, chores: [Chore; 5]) -> Workers {
         let engine = &env.engine;
         let supervisor = &env.resources.supervisor;
         let committing = engine.clone();

@@ -222,6 +222,12 @@ impl Snapshot {
             Counter sarsen_storage_blocks_merged = stats.blocks_merged;
             /// Bytes of blocks written by merges
             Counter sarsen_storage_merged_bytes = stats.merged_bytes;
+            /// Bytes of the catalogs, which index several blocks at once
+            Gauge sarsen_storage_catalog_bytes = stats.catalog_bytes;
+            /// Blocks that wait for a catalog, and meanwhile make narrow queries slower
+            Gauge sarsen_storage_uncataloged_blocks = stats.uncataloged_blocks;
+            /// Catalogs that were discarded because they could not be read
+            Counter sarsen_storage_catalogs_damaged = stats.catalogs_damaged;
             /// Total bytes to verify in the current scrub round
             Gauge sarsen_scrub_bytes = scrub.total_bytes;
             /// Bytes verified in the current scrub round

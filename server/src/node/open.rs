@@ -339,6 +339,7 @@ pub fn storage_options(
     // The threads share the memory for blocks, and with too little of it they would write several for each shard.
     options.block_threads = (crate::process::cpus() / 4).min(ledger.budget() / (8 << 30)).max(1) as usize;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
+    options.open_files_max += crate::environment::spare_files(config);
     options.disk_reserve_bytes = limits.disk_free_min.or(|| default_reserve(total)).0;
     (options.retention_ms, options.durability) = namespace::storage_settings(namespace);
     Ok(options)

@@ -3,7 +3,7 @@
 use super::format::Section;
 use super::reader::Reader;
 use super::samples::{LoadedPages, Table};
-use super::series::Pair;
+use super::series::{Offsets, Pair};
 use super::symbols;
 use crate::{Error, Result};
 use model::{Labels, labels};
@@ -37,6 +37,15 @@ impl<'a> LabelCursor<'a> {
             symbols: LoadedPages::default(),
             last: Text::default(),
         }
+    }
+
+    /// Creates a cursor for one pass that bypasses the cache.
+    pub(super) fn uncached(reader: &'a Reader) -> LabelCursor<'a> {
+        LabelCursor { table: Table::uncached(), symbols: LoadedPages::uncached(), ..LabelCursor::new(reader) }
+    }
+
+    pub(super) fn offsets(&mut self, series: u32) -> Result<&Offsets> {
+        self.table.entry(self.reader, series)
     }
 
     pub fn labels(&mut self, series: u32) -> Result<Labels> {

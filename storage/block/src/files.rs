@@ -10,14 +10,12 @@ use memmap2::MmapMut;
 use model::{Ledger, Pressure, Reservation, Share};
 use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, UnitWeighter, Weighter};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Maximum number of cached file handles. A node must work with 1,024 file descriptors, including connections.
-const OPEN_MAX: usize = 64;
 /// Minimum capacity of a cache shard in bytes. An index section of a large block has megabytes and is one entry, so
 /// smaller cache shards fill unevenly, and some evict indexes while others have room.
 const PART_BYTES_MIN: u64 = 64 << 20;
@@ -45,19 +43,23 @@ pub struct Files {
     ledger: Ledger,
     /// The size of `checked`.
     reservation: Mutex<Reservation>,
-    /// Open files by block number, most recently used last.
-    open: Mutex<Vec<(u64, Arc<dyn File>)>>,
+    /// Open files by block number.
+    open: Cache<u64, Arc<dyn File>>,
     numbers: AtomicU64,
 }
 
 impl Files {
+    /// Default number of cached file handles. A node must work with 1,024 file descriptors, including connections.
+    pub const OPEN_MAX: usize = 64;
+
     /// Creates a page cache with a capacity of `cache_bytes`.
     pub fn new(vfs: Arc<dyn Vfs>, cache_bytes: u64) -> Arc<Files> {
-        Files::with_ledger(vfs, cache_bytes, Ledger::unlimited())
+        Files::with_limits(vfs, cache_bytes, Files::OPEN_MAX, Ledger::unlimited())
     }
 
-    /// Like [`Files::new`], for a cache that is counted in `ledger` and does not grow under memory pressure.
-    pub fn with_ledger(vfs: Arc<dyn Vfs>, cache_bytes: u64, ledger: Ledger) -> Arc<Files> {
+    /// Like [`Files::new`], with up to `open_max` handles, and a cache that is counted in `ledger` and does not grow under
+    /// memory pressure.
+    pub fn with_limits(vfs: Arc<dyn Vfs>, cache_bytes: u64, open_max: usize, ledger: Ledger) -> Arc<Files> {
         let parts = (cache_bytes / PART_BYTES_MIN).clamp(1, 64);
         let options = OptionsBuilder::new()
             // The cache would round its shard count up to a power of two. Round down to keep the cache shards large
@@ -68,15 +70,17 @@ impl Files {
             .expect("BUG: the capacity is set");
         let checked =
             Cache::with_options(options, Length, DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let options = OptionsBuilder::new().shards(1).weight_capacity(open_max as u64).build();
+        let options = options.expect("BUG: the capacity is set");
+        let open = Cache::with_options(
+            options,
+            UnitWeighter,
+            DefaultHashBuilder::default(),
+            DefaultLifecycle::default(),
+        );
+
         let reservation = Mutex::new(ledger.charge(Share::Caches, 0));
-        Arc::new(Files {
-            vfs,
-            checked,
-            ledger,
-            reservation,
-            open: Mutex::default(),
-            numbers: AtomicU64::new(1),
-        })
+        Arc::new(Files { vfs, checked, ledger, reservation, open, numbers: AtomicU64::new(1) })
     }
 
     pub(super) fn vfs(&self) -> &dyn Vfs {
@@ -111,25 +115,12 @@ impl Files {
 
     /// Returns the block's cached file handle, opening the file if necessary.
     pub(super) fn open(&self, block: u64, path: &Path) -> disk::vfs::Result<Arc<dyn File>> {
-        if let Some(file) = self.cached_file(block) {
+        if let Some(file) = self.open.get(&block) {
             return Ok(file);
         }
         let file: Arc<dyn File> = self.open_uncached(path)?.into();
-        let mut open = self.open.lock();
-        open.push((block, file.clone()));
-        let oldest = (open.len() > OPEN_MAX).then(|| open.remove(0));
-        drop(open);
-        drop(oldest);
+        self.open.insert(block, file.clone());
         Ok(file)
-    }
-
-    fn cached_file(&self, block: u64) -> Option<Arc<dyn File>> {
-        let mut open = self.open.lock();
-        let at = open.iter().rposition(|(number, _)| *number == block)?;
-        let found = open.remove(at);
-        let file = found.1.clone();
-        open.push(found);
-        Some(file)
     }
 
     /// Opens the file currently at `path`, bypassing the handle cache.
@@ -137,7 +128,7 @@ impl Files {
         match self.vfs.open(path, OpenMode::Read) {
             Err(e) if e.is_out_of_files() => {
                 // Out of file descriptors: close the cached handles and retry.
-                self.open.lock().clear();
+                self.open.clear();
                 self.vfs.open(path, OpenMode::Read)
             }
             opened => opened,
@@ -146,11 +137,7 @@ impl Files {
 
     /// Closes a block's cached handle. A deleted file occupies disk space for as long as it is open.
     pub(super) fn close(&self, block: u64) {
-        let mut open = self.open.lock();
-        let at = open.iter().position(|(number, _)| *number == block);
-        let file = at.map(|at| open.remove(at));
-        drop(open);
-        drop(file);
+        self.open.remove(&block);
     }
 }
 

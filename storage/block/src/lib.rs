@@ -12,7 +12,7 @@
 //! in `symbols`, a column in `times` shared with the other series of the same scrape, its chunks in `values`, and any
 //! start timestamps or native histograms in `extras`. `windows` holds the digests used to compare replicas.
 //!
-//! The engine's head also uses [`codec`] and [`postings`]. The engine shares this crate's [`Error`].
+//! A [`catalog`] indexes several blocks at once. The engine's head also uses [`codec`] and [`postings`]. The engine shares this crate's [`Error`].
 //!
 //! Invariants:
 //! * A block is written once under a temporary name, and renamed to `.block` only after it was fsynced.
@@ -22,6 +22,7 @@
 //! * A block depends on no other file, so it can be copied unchanged to another node of the cluster.
 
 mod builder;
+pub mod catalog;
 pub mod codec;
 mod column;
 mod cursor;
@@ -59,9 +60,10 @@ pub use format::{FORMAT_VERSION, Section, later_version};
 pub use ids::fingerprint;
 pub use part::Part;
 pub use reader::{Reader, Stats};
-pub use samples::SampleCursor;
+pub use samples::{Located, SampleCursor};
 pub use slices::{FLOAT_BYTES, Slices};
 
+use model::labels::{METRIC_NAME, Pairs};
 use model::{Digest, Labels, Shard, TimeRange};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
@@ -161,4 +163,10 @@ pub fn in_memory(
 /// to each other.
 pub fn order(a: &Labels, b: &Labels) -> Ordering {
     a.metric_name().unwrap_or("").cmp(b.metric_name().unwrap_or("")).then_with(|| a.cmp(b))
+}
+
+/// Like [`order`], for canonical label bytes.
+fn order_of_bytes(a: &[u8], b: &[u8]) -> Ordering {
+    let metric = |labels| Pairs::new(labels).find(|(name, _)| *name == METRIC_NAME.as_bytes());
+    metric(a).cmp(&metric(b)).then_with(|| Pairs::new(a).cmp(Pairs::new(b)))
 }

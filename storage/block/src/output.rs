@@ -22,21 +22,21 @@ const WRITE: usize = 32 * PAGE;
 const DEFERRED_BYTES_MAX: usize = 1 << 20;
 
 /// A temporary file that is deleted on drop unless it was renamed.
-struct Temporary<'a> {
+pub(super) struct Temporary<'a> {
     vfs: &'a dyn Vfs,
     path: PathBuf,
     file: Option<Box<dyn File>>,
     len: u64,
     /// Free bytes that every write must leave on the disk.
-    free_min: u64,
+    pub free_min: u64,
 }
 
 impl<'a> Temporary<'a> {
-    fn new(vfs: &'a dyn Vfs, path: PathBuf) -> Temporary<'a> {
+    pub fn new(vfs: &'a dyn Vfs, path: PathBuf) -> Temporary<'a> {
         Temporary { vfs, path, file: None, len: 0, free_min: 0 }
     }
 
-    fn append(&mut self, bytes: &[u8]) -> Result<&dyn File> {
+    pub fn append(&mut self, bytes: &[u8]) -> Result<&dyn File> {
         let dir = self.path.parent().unwrap_or(Path::new(""));
         if self.free_min > 0 && self.vfs.space(dir)?.free < self.free_min + bytes.len() as u64 {
             let source = std::io::ErrorKind::StorageFull.into();
@@ -54,6 +54,12 @@ impl<'a> Temporary<'a> {
         file.write_all_at(bytes, self.len)?;
         self.len += bytes.len() as u64;
         Ok(&**file)
+    }
+
+    /// Makes the contents durable.
+    pub fn sync(self) -> Result<Synced<'a>> {
+        self.file.iter().try_for_each(|file| file.sync_data())?;
+        Ok(Synced(self))
     }
 }
 
@@ -127,10 +133,9 @@ impl<'a> Output<'a> {
 
     /// Appends `tail` and fsyncs the file.
     pub fn finish(mut self, tail: &[u8]) -> Result<Synced<'a>> {
-        let file = self.file.append(tail)?;
+        self.file.append(tail)?;
         plant!(ShowUnwritten, return Ok(Synced(self.file)));
-        file.sync_data()?;
-        Ok(Synced(self.file))
+        self.file.sync()
     }
 }
 
@@ -138,6 +143,17 @@ impl<'a> Output<'a> {
 pub(super) struct Synced<'a>(Temporary<'a>);
 
 impl Synced<'_> {
+    pub fn path(&self) -> &Path {
+        &self.0.path
+    }
+
+    /// Renames the file to `path`, which a crash may undo. After an error, the file is deleted.
+    pub fn rename_lazily(mut self, path: &Path) -> Result<()> {
+        self.0.vfs.rename(&self.0.path, path)?;
+        self.0.file = None;
+        Ok(())
+    }
+
     /// Durably renames the file to `path`.
     pub fn rename(mut self, path: &Path) -> Result<()> {
         drop(self.0.file.take());

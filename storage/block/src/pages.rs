@@ -15,7 +15,7 @@
 use super::Reader;
 use super::files::{Files, filled};
 use super::format::{FOOTER_LEN, Footer, PAGE, Section, is_page_intact};
-use super::samples::LoadedPages;
+use super::samples::{Access, LoadedPages};
 use crate::{Error, Result};
 use bytes::Bytes;
 use disk::File;
@@ -80,7 +80,7 @@ impl Reader {
             if wanted.is_empty() {
                 return Ok(&[]);
             }
-            *loaded = self.load(section, &wanted)?;
+            (loaded.at, loaded.bytes) = self.load(section, &wanted, &loaded.access)?;
         }
         Ok(loaded.bytes.get(wanted.start - loaded.at..wanted.end - loaded.at).unwrap_or(&[]))
     }
@@ -91,14 +91,22 @@ impl Reader {
         self.part(loaded, section, 0..self.footer().section(section).len())
     }
 
-    /// Loads and verifies pages that contain the file range `wanted`.
+    /// Loads and verifies bytes that contain the file range `wanted`, and returns them with their offset.
     #[cold]
-    fn load(&self, section: Section, wanted: &Range<usize>) -> Result<LoadedPages> {
+    fn load(&self, section: Section, wanted: &Range<usize>, access: &Access) -> Result<(usize, Bytes)> {
         let body = self.footer().body_len();
         let pages = |range: &Range<usize>| {
             range.start - range.start % PAGE..range.end.next_multiple_of(PAGE).min(body)
         };
         let exact = pages(wanted);
+        if let Access::Sectors(sectors) = access {
+            let cached = self.files.cached(self.pages, &exact).map(|bytes| (exact.start, bytes));
+            if let Some(loaded) = cached.or_else(|| sectors.read(self, wanted)) {
+                return Ok(loaded);
+            }
+        }
+
+        let keeps = !matches!(access, Access::Uncached);
         let index = pages(&(self.footer().section(Section::Symbols).start..body));
         let together = match section {
             Section::Values | Section::Times | Section::Extras => None,
@@ -107,25 +115,25 @@ impl Reader {
             _ => Some(pages(&self.footer().section(section))),
         };
         if let Some(together) = together {
-            match self.checked(together.clone()) {
-                Ok(bytes) => return Ok(LoadedPages { at: together.start, bytes }),
+            match self.checked(together.clone(), keeps) {
+                Ok(bytes) => return Ok((together.start, bytes)),
                 Err(e) if together == exact => return Err(e),
                 // The failure may be outside the wanted pages, so try those alone.
                 Err(_) => {}
             }
         }
         if exact.len() <= PAGE {
-            return Ok(LoadedPages { at: exact.start, bytes: self.checked(exact)? });
+            return Ok((exact.start, self.checked(exact, keeps)?));
         }
         let mut bytes = Vec::with_capacity(exact.len());
         for start in exact.clone().step_by(PAGE) {
-            bytes.extend_from_slice(&self.checked(start..(start + PAGE).min(body))?);
+            bytes.extend_from_slice(&self.checked(start..(start + PAGE).min(body), keeps)?);
         }
-        Ok(LoadedPages { at: exact.start, bytes: bytes.into() })
+        Ok((exact.start, bytes.into()))
     }
 
-    /// Returns verified whole pages from the cache or the file.
-    fn checked(&self, pages: Range<usize>) -> Result<Bytes> {
+    /// Returns verified whole pages from the cache or the file. `keeps` is whether the cache takes those that were read.
+    pub(super) fn checked(&self, pages: Range<usize>, keeps: bool) -> Result<Bytes> {
         if let Some(bytes) = self.files.cached(self.pages, &pages) {
             return Ok(bytes);
         }
@@ -140,7 +148,9 @@ impl Reader {
             // The next read opens the file again.
             read.inspect_err(|_| self.files.close(self.pages))
         })?;
-        self.files.keep(self.pages, pages, &bytes);
+        if keeps {
+            self.files.keep(self.pages, pages, &bytes);
+        }
         Ok(bytes)
     }
 
@@ -174,7 +184,7 @@ impl Reader {
         }
     }
 
-    fn file(&self) -> Result<Arc<dyn File>> {
+    pub(super) fn file(&self) -> Result<Arc<dyn File>> {
         if let Some(Some(file)) = self.detached.get() {
             return Ok(file.clone());
         }

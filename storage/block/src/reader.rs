@@ -108,9 +108,19 @@ impl Reader {
         SealedBlock { id, range, span, samples, bytes, tail_bytes, seal, digest }
     }
 
+    /// Returns a fingerprint that identifies the file together with its id.
+    pub(super) fn seal(&self) -> u64 {
+        self.footer.seal()
+    }
+
     #[inline]
     pub fn series_count(&self) -> u32 {
         self.footer.series as u32
+    }
+
+    /// Returns the size of the sections that hold labels and lead to series.
+    pub fn index_bytes(&self) -> u64 {
+        (self.footer.body_len() - self.footer.section(Section::Symbols).start) as u64
     }
 
     /// Returns the memory that a label cursor and a sample cursor on this block keep loaded.
@@ -338,7 +348,7 @@ impl Reader {
         loop {
             let start = all.start.saturating_add(at);
             // Extend to the end of the page, which is read anyway.
-            let end = start.saturating_add(room).next_multiple_of(PAGE).min(all.end);
+            let end = start.saturating_add(room).next_multiple_of(loaded.unit()).min(all.end);
             if let Some(parsed) = parse(self.part(loaded, section, at..end.max(all.start) - all.start)?) {
                 return Ok(parsed);
             }
@@ -461,7 +471,7 @@ impl Index for Reader {
         Ok(true)
     }
 
-    fn values_max(&self) -> Result<usize> {
+    fn values_max(&self, _: &str) -> Result<usize> {
         Ok(self.fst()?.len())
     }
 }

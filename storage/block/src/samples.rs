@@ -4,11 +4,12 @@
 //! few thousand series, and otherwise just compares offsets.
 
 use super::column::{self, Column};
-use super::format::Section;
+use super::format::{PAGE, Section};
 use super::reader::Reader;
 use super::series::{Entries, GROUP, Offsets};
 use super::slices::{FLOAT_BYTES, Slices};
 use crate::Result;
+use crate::catalog::{SECTOR, Sectors};
 use crate::codec::{floats, ints};
 use bytes::Bytes;
 use model::{Input, Samples, TimeRange};
@@ -23,13 +24,55 @@ pub(super) struct LoadedPages {
     /// File offset of `bytes`.
     pub at: usize,
     pub bytes: Bytes,
+    pub access: Access,
+}
+
+/// The way in which missing bytes are loaded.
+#[derive(Default)]
+pub(super) enum Access {
+    /// As whole pages, which enter the cache.
+    #[default]
+    Cached,
+    /// As whole pages, which do not enter the cache.
+    Uncached,
+    /// As a few sectors, if possible.
+    Sectors(Sectors),
+}
+
+/// A series of a block.
+#[derive(Clone, Copy)]
+pub struct Located<'a> {
+    pub number: u32,
+    pub(super) shortcut: Option<&'a Shortcut>,
+}
+
+impl From<u32> for Located<'_> {
+    fn from(number: u32) -> Self {
+        Located { number, shortcut: None }
+    }
+}
+
+/// The facts from a catalog with which a series is read without the block's index, and without whole pages.
+pub(super) struct Shortcut {
+    pub offsets: Offsets,
+    pub sectors: Sectors,
 }
 
 impl LoadedPages {
+    pub fn uncached() -> LoadedPages {
+        LoadedPages { access: Access::Uncached, ..LoadedPages::default() }
+    }
+
+    /// Returns the number of bytes that are loaded at once.
+    pub fn unit(&self) -> usize {
+        if matches!(self.access, Access::Sectors(_)) { SECTOR } else { PAGE }
+    }
+
     /// Copies the pages of `other` if this is empty, because the sections of a small block share pages.
     pub fn or(&mut self, other: &LoadedPages) -> &mut LoadedPages {
         if self.bytes.is_empty() {
-            *self = LoadedPages { at: other.at, bytes: other.bytes.clone() };
+            self.at = other.at;
+            self.bytes = other.bytes.clone();
         }
         self
     }
@@ -61,6 +104,12 @@ impl Table {
     /// Creates a cursor that also decodes the labels of the current series into `entries`.
     pub fn with_labels() -> Table {
         Table { keeps_labels: true, ..Table::default() }
+    }
+
+    /// Like [`Table::with_labels`], for one pass that bypasses the cache.
+    pub fn uncached() -> Table {
+        let pages = LoadedPages::uncached;
+        Table { shapes: pages(), groups: pages(), series: pages(), ..Table::with_labels() }
     }
 
     /// Returns the sample offsets of a series. With ascending series numbers, no entry is decoded twice.
@@ -106,19 +155,47 @@ pub struct SampleCursor {
 }
 
 impl SampleCursor {
-    fn switch_to(&mut self, block: &Reader) {
+    /// Creates a cursor for [`SampleCursor::span_at`] that bypasses the cache.
+    pub(super) fn uncached(block: &Reader) -> SampleCursor {
+        let pages = LoadedPages::uncached;
+        SampleCursor { block: block.number(), times: pages(), extras: pages(), ..SampleCursor::default() }
+    }
+
+    /// Moves to a series, and returns its offsets.
+    #[inline]
+    fn seek(&mut self, block: &Reader, series: Located<'_>) -> Result<Offsets> {
         if self.block != block.number() {
             *self = SampleCursor { block: block.number(), ..SampleCursor::default() };
+        }
+
+        if series.shortcut.is_some() != matches!(self.times.access, Access::Sectors(_)) {
+            for loaded in [&mut self.times, &mut self.values, &mut self.extras] {
+                loaded.access =
+                    series.shortcut.map_or(Access::Cached, |one| Access::Sectors(one.sectors.clone()));
+            }
+        }
+        match series.shortcut {
+            Some(shortcut) => Ok(shortcut.offsets.clone()),
+            None => self.table.entry(block, series.number).cloned(),
         }
     }
 
     /// Appends the samples of a series in `range`, in time order. On error, `out` is unchanged.
-    pub fn read(&mut self, block: &Reader, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
+    pub fn read<'a>(
+        &mut self,
+        block: &Reader,
+        series: impl Into<Located<'a>>,
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<()> {
+        let series = series.into();
         let (floats, histograms) = (out.timestamps.len(), out.histograms.len());
         let starts = out.starts.len();
-        self.switch_to(block);
         let result = self.read_into(block, series, range, out).and_then(|()| {
-            block.hidden_ranges(series)?.iter().for_each(|hidden| out.cut_out(floats, histograms, *hidden));
+            block
+                .hidden_ranges(series.number)?
+                .iter()
+                .for_each(|hidden| out.cut_out(floats, histograms, *hidden));
             Ok(())
         });
         if range.max >= block.meta().span.max {
@@ -133,12 +210,18 @@ impl SampleCursor {
         result
     }
 
-    fn read_into(&mut self, block: &Reader, series: u32, range: TimeRange, out: &mut Samples) -> Result<()> {
+    fn read_into(
+        &mut self,
+        block: &Reader,
+        series: Located<'_>,
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<()> {
         if !block.meta().span.overlaps(&range) {
             return Ok(());
         }
+        let places = self.seek(block, series)?;
         let SampleCursor { table, times, values, extras: extras_pages, .. } = self;
-        let places = table.entry(block, series)?.clone();
         let index = &table.groups;
         let column = match places.column {
             Some(at) => Some((at, block.column(times.or(index), at)?)),
@@ -163,15 +246,14 @@ impl SampleCursor {
     }
 
     /// Records the decoded size of a series' chunks that overlap `range`, without decoding them.
-    pub fn measure(
+    pub fn measure<'a>(
         &mut self,
         block: &Reader,
-        series: u32,
+        series: impl Into<Located<'a>>,
         range: TimeRange,
         into: &mut Slices,
     ) -> Result<()> {
-        self.switch_to(block);
-        let places = self.table.entry(block, series)?;
+        let places = self.seek(block, series.into())?;
         let column =
             places.column.map(|at| block.column(&mut self.times, at)).transpose()?.unwrap_or_default();
         for chunk in &column.chunks[column.overlapping(range)] {
@@ -194,14 +276,18 @@ impl SampleCursor {
 
     fn release_extras(&mut self) {
         if self.extras.bytes.len() > KEPT_BYTES_MAX {
-            self.extras = LoadedPages::default();
+            self.extras.bytes = Bytes::new();
         }
     }
 
     /// Returns the range from the first to the last sample of a series.
-    pub fn span(&mut self, block: &Reader, series: u32) -> Result<TimeRange> {
-        self.switch_to(block);
-        let places = self.table.entry(block, series)?;
+    pub fn span<'a>(&mut self, block: &Reader, series: impl Into<Located<'a>>) -> Result<TimeRange> {
+        let places = self.seek(block, series.into())?;
+        self.span_at(block, &places)
+    }
+
+    /// Like [`SampleCursor::span`], for a series of the current block.
+    pub(super) fn span_at(&mut self, block: &Reader, places: &Offsets) -> Result<TimeRange> {
         let column = places.column.map(|at| block.column(&mut self.times, at)).transpose()?;
         let chunk_count = column.as_ref().map_or(0, |column| column.chunks.len());
         let extras = match &places.extras {

@@ -74,6 +74,17 @@ impl Reader {
         !is_known && self.hidden.deletions.iter().any(|deletion| deletion.overlaps(&range))
     }
 
+    /// Returns whether a series has samples that are not deleted.
+    #[inline]
+    pub(super) fn is_visible(&self, series: u32) -> Result<bool> {
+        if self.hidden_ranges(series)?.is_empty() {
+            return Ok(true);
+        }
+        let mut visible = vec![series];
+        self.retain_visible(&mut visible)?;
+        Ok(!visible.is_empty())
+    }
+
     /// Removes the series whose samples are all deleted from `series`.
     pub fn retain_visible(&self, series: &mut Vec<u32>) -> Result<()> {
         if self.hidden.deletions.is_empty() || self.hidden()?.is_empty() {

@@ -20,6 +20,7 @@
 
 mod append;
 mod blocks;
+mod catalogs;
 mod damage;
 mod deletion;
 mod exemplars;

@@ -38,6 +38,8 @@ pub struct Options {
     pub block_series_max: usize,
     /// Size from which a damaged block waits for its pages from a peer, and is salvaged by compaction.
     pub large_block_bytes: u64,
+    /// Total size of their own indexes up to which adjacent blocks get no catalog.
+    pub catalog_index_bytes_min: u64,
     /// Uptime without a new block before a time range is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
     /// Uptime for which a block must stay unreadable before it is quarantined, so that repair replaces it.
@@ -51,6 +53,8 @@ pub struct Options {
     pub head_bytes_max: u64,
     /// Total size of the block page cache and the label and selector caches.
     pub block_cache_bytes: u64,
+    /// Maximum number of blocks and catalogs that stay open between reads.
+    pub open_files_max: usize,
     /// WAL size above which the heads are flushed early, which bounds the replay time.
     pub wal_bytes_max: u64,
     /// Replaces a larger `wal_bytes_max` in deciding when a backfill is flushed. A start must replay every late row.
@@ -114,12 +118,14 @@ impl Options {
             block_bytes_max: 4 << 30,
             block_series_max: 4 << 20,
             large_block_bytes: 2 << 20,
+            catalog_index_bytes_min: model::BLOCK_PAGE,
             compaction_quiet_ms: 10 * 60_000,
             unreadable_grace_ms: 5 * 60_000,
             ledger: Ledger::unlimited(),
             series_max: 10_000_000,
             head_bytes_max: 4 << 30,
             block_cache_bytes: 256 << 20,
+            open_files_max: crate::block::Files::OPEN_MAX,
             wal_bytes_max: 4 << 30,
             backfill_bytes_max: 4 << 30,
             replay_threads: None,
@@ -197,6 +203,12 @@ pub struct Stats {
     pub blocks_merged: u64,
     /// Bytes of blocks written by compactions.
     pub merged_bytes: u64,
+    /// Total size of the catalogs in use.
+    pub catalog_bytes: u64,
+    /// Blocks that wait for a catalog.
+    pub uncataloged_blocks: u64,
+    /// Catalogs that were discarded because a read failed.
+    pub catalogs_damaged: u64,
     /// The reason, if writes are currently rejected.
     pub read_only: Option<String>,
     /// Descriptions of all unrepaired damage.

@@ -64,6 +64,7 @@ pub(super) struct Caches {
 /// The state of each background task. A task holds its lock while it runs. Lock order: compaction ▸ maintenance.
 pub(super) struct Tasks {
     pub(super) compaction: Mutex<()>,
+    pub(super) cataloging: Mutex<()>,
     pub(super) maintenance: Mutex<Maintenance>,
     pub(super) scrub: Mutex<Scrub>,
     /// The progress after the last step of `scrub`, for readers that must not wait for the disk.
@@ -88,6 +89,7 @@ pub(super) struct Counters {
     pub(super) blocks_expired: AtomicU64,
     pub(super) blocks_merged: AtomicU64,
     pub(super) merged_bytes: AtomicU64,
+    pub(super) catalogs_damaged: AtomicU64,
 }
 
 impl Engine {
@@ -175,12 +177,15 @@ impl Engine {
             blocks_expired: count(&c.blocks_expired),
             blocks_merged: count(&c.blocks_merged),
             merged_bytes: count(&c.merged_bytes),
+            catalogs_damaged: count(&c.catalogs_damaged),
             summary_days: self.summary_days(),
             suspect: self.damage.descriptions(&self.shards),
             ..self.wal.stats()
         };
         for shard in &self.shards {
             stats.head_samples += shard.head_samples();
+            stats.catalog_bytes += shard.catalogs().iter().map(|catalog| catalog.bytes()).sum::<u64>();
+            stats.uncataloged_blocks += self.uncataloged_blocks(shard);
             let state = shard.state.lock();
             stats.head_bytes += state.head.bytes() as u64;
             if let (Some(a), Some(b)) = (state.head.oldest(), state.head.newest) {

@@ -9,7 +9,7 @@ use crate::Result;
 use crate::postings::{self, Values};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
-use model::{labels, namespace, varint};
+use model::{Matcher, labels, namespace, varint};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -259,6 +259,26 @@ impl Index {
         self.pair(number).1
     }
 
+    /// Returns the value that each of `slots` has for the label `name`, or an empty one.
+    pub fn values_in(&self, slots: &[u32], name: &str) -> Vec<&str> {
+        let has_name = |number: &u32| {
+            labels::take_pair(self.label(*number)).is_some_and(|pair| pair.0 == name.as_bytes())
+        };
+        let position_in = |slot| self.labels_in(slot).position(|number| has_name(&number));
+
+        // Each label that is looked at is a cache miss. Most series have this one at the same position, and the loads
+        // of a loop that does nothing else overlap.
+        let usual = slots.first().and_then(|&slot| position_in(slot)).unwrap_or(0);
+        let guesses = Vec::from_iter(slots.iter().map(|&slot| self.labels_in(slot).nth(usual)));
+        black_box(guesses.iter().flatten().fold(0, |sum, &number| sum ^ self.label(number)[0]));
+
+        let value = |(&slot, guess): (&u32, Option<u32>)| {
+            let number = guess.filter(has_name).or_else(|| self.labels_in(slot).find(has_name));
+            number.map_or("", |number| self.value(number))
+        };
+        slots.iter().zip(guesses).map(value).collect()
+    }
+
     /// Returns the process-unique id of this index. Slots and label numbers are stable for the lifetime of the index.
     pub fn number(&self) -> u64 {
         self.number.0
@@ -338,6 +358,22 @@ impl postings::Index for Index {
             series.retain(|&slot| self.labels_in(slot).next().is_none_or(is_default));
         }
         Ok(())
+    }
+
+    fn values_max(&self, name: &str) -> Result<usize> {
+        Ok(self.labels_of(name).len())
+    }
+
+    fn retain(&self, series: &mut Vec<u32>, matchers: &[&Matcher]) -> Result<bool> {
+        // An intersection with a posting list in memory is faster than any look at the labels.
+        if matchers.iter().all(|matcher| matcher.regex().is_none()) {
+            return Ok(false);
+        }
+        for matcher in matchers {
+            let mut values = self.values_in(series, &matcher.name).into_iter();
+            series.retain(|_| values.next().is_some_and(|value| matcher.matches(value)));
+        }
+        Ok(true)
     }
 
     fn matching(&self, name: &str, values: &Values<'_>) -> Result<Vec<Cow<'_, [u32]>>> {

@@ -16,6 +16,7 @@ fn world(vfs: &(impl Vfs + Clone + 'static)) -> World {
     let mut world = World::on(Arc::new(vfs.clone()));
     world.options.shards = 1;
     world.options.compaction_quiet_ms = 0;
+    world.options.catalog_index_bytes_min = 0;
     world.set_now(3 * WINDOW);
     world
 }
@@ -57,6 +58,7 @@ fn filled(world: &World) -> Arc<Engine> {
     fill(&engine);
     world.set_now(3 * WINDOW + WINDOW / 2);
     engine.maintain().unwrap();
+    engine.write_catalogs(&mut || true).unwrap();
     assert_eq!((engine.stats().blocks, engine.series_count()), (1, 23));
     engine
 }
@@ -102,7 +104,10 @@ fn a_deleted_value_leaves_statistics_and_help_at_once_and_all_files_with_cleanin
     let world = world(&vfs);
     let engine = filled(&world);
     let before = leaks(&vfs).join(" ");
-    assert!(["/wal/", "/blocks/", "/exemplars/"].iter().all(|folder| before.contains(folder)), "{before}");
+    assert!(
+        ["/wal/", "/blocks/", "/catalogs/", "/exemplars/"].iter().all(|folder| before.contains(folder)),
+        "{before}"
+    );
     delete(&engine);
     assert_hidden(&engine, "at once");
     assert_eq!((engine.series_count(), engine.cleaned()), (20, 0));

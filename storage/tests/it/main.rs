@@ -6,6 +6,7 @@ mod allocations;
 mod append;
 mod background;
 mod blocks;
+mod catalogs;
 mod cleaning;
 mod compact;
 mod contents;

@@ -86,6 +86,7 @@ fn filled(samples: i64) -> (Arc<Small>, World, Arc<Engine>) {
     world.options.shards = 1;
     world.options.disk_reserve_bytes = RESERVE;
     world.options.compaction_quiet_ms = 0;
+    world.options.catalog_index_bytes_min = 0;
     world.set_now(8 * WINDOW);
     let engine = world.open();
     for series in 0..10 {
@@ -127,6 +128,22 @@ fn a_node_that_starts_below_the_reserve_is_read_only_at_once() {
     disk.leave(2 * RESERVE);
     engine.maintain().unwrap();
     assert!(engine.append(&batch, Default::default()).is_ok());
+}
+
+#[test]
+fn catalogs_give_way_before_writes_are_refused() {
+    let (disk, _world, engine) = filled(1);
+    let has_catalog_with = |free| {
+        disk.leave(free);
+        engine.maintain().unwrap();
+        engine.write_catalogs(&mut || true).unwrap();
+        assert_eq!(engine.read_only(), None);
+        engine.stats().catalog_bytes > 0
+    };
+    assert!(!has_catalog_with(RESERVE / 10 * 14));
+    assert!(has_catalog_with(2 * RESERVE));
+    assert!(has_catalog_with(RESERVE / 10 * 14));
+    assert!(!has_catalog_with(RESERVE - 1));
 }
 
 #[test]

@@ -31,15 +31,17 @@ fn world(vfs: &CrashVfs) -> World {
     (world.options.shards, world.options.block_window_ms, world.options.compaction_quiet_ms) =
         (1, 2 * HOUR, 0);
     world.options.downsampling = settings(i64::MIN);
+    world.options.catalog_index_bytes_min = 0;
     world.set_now(NOW);
     world
 }
 
-/// Flushes, summarizes and merges until nothing is left to do, and returns the number of blocks written meanwhile.
+/// Flushes, summarizes, merges and indexes until nothing is left to do, and returns the number of blocks written meanwhile.
 fn settle(engine: &Engine) -> u64 {
     engine.flush_all().unwrap();
     // A new block of summaries also spans earlier days, which the second pass checks.
     let written = (0..2).map(|_| engine.compact(&mut || true).unwrap().written).sum();
+    engine.write_catalogs(&mut || true).unwrap();
     engine.maintain().unwrap();
     written
 }

@@ -307,6 +307,7 @@ pub struct World {
 /// Directory of the write-ahead log.
 pub const LOG: &str = "/data/wal";
 pub const BLOCKS: &str = "/data/blocks";
+const CATALOGS: &str = "/data/catalogs";
 
 /// Client number of the requests that the simulator itself sends at the end of a run.
 const AUDITOR: usize = usize::MAX;
@@ -588,6 +589,10 @@ impl World {
                 self.env.note(format_args!("{machine} {what}"));
             }
             Action::Flip(machine) => {
+                // A catalog is derived, so its damage is tolerated at any time.
+                if let Some(what) = self.slots[machine].disk.flip_bit(CATALOGS, ".catalog") {
+                    self.env.note(format_args!("{machine} flips {what:?}"));
+                }
                 if !self.has_whole_copies() {
                     return;
                 }

@@ -33,7 +33,7 @@ pub trait Index {
     }
 
     /// Returns an upper bound of a label's number of values, if [`Index::retain`] can be cheaper than visiting them.
-    fn values_max(&self) -> Result<usize> {
+    fn values_max(&self, _name: &str) -> Result<usize> {
         Ok(0)
     }
 
@@ -103,7 +103,7 @@ fn satisfying(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<Vec<u3
         } else {
             // An expression that begins with any character has to visit every value.
             let visits_all = matcher.regex().is_some() && matcher.value.starts_with('.');
-            let values = if visits_all { index.values_max()? } else { 0 };
+            let values = if visits_all { index.values_max(&matcher.name)? } else { 0 };
             (1 + u8::from(matcher.matches_missing()), SEARCH_COST.max(values * VALUE_TEST_COST))
         };
         plan.push((cost, matcher));
@@ -246,7 +246,7 @@ fn skip_to(list: &[u32], value: u32) -> &[u32] {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use model::{Labels, Matcher};
     use proptest::prelude::*;

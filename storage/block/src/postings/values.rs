@@ -28,6 +28,22 @@ impl<'a> Values<'a> {
         self.regex.words().filter(|_| !self.negated)
     }
 
+    /// Returns whether the set may have a value that is at least `first`, and less than `end` if that is given.
+    pub(crate) fn may_lie_in(&self, first: &[u8], end: Option<&[u8]>) -> bool {
+        if let Some(words) = self.words() {
+            let next = words.get(words.partition_point(|word| word.as_bytes() < first));
+            return next.is_some_and(|word| end.is_none_or(|end| word.as_bytes() < end));
+        }
+        let Some(walk) = self.automaton(&[]) else { return true };
+
+        // All values in the range begin with the common prefix of its bounds, and continue between them.
+        let end = end.unwrap_or(&[u8::MAX]);
+        let shared = first.iter().zip(end).take_while(|(a, b)| a == b).count();
+        let state = first[..shared].iter().fold(walk.start(), |state, byte| walk.accept(&state, *byte));
+        let mut next = first.get(shared).copied().unwrap_or(0)..=end.get(shared).copied().unwrap_or(u8::MAX);
+        walk.is_match(&state) || next.any(|byte| walk.can_match(&walk.accept(&state, byte)))
+    }
+
     /// Returns an automaton that accepts `prefix` followed by a value in the set, or `None` if the expression is too
     /// complex.
     pub(crate) fn automaton<'p>(&self, prefix: &'p [u8]) -> Option<Walk<'a, 'p>>

@@ -16,6 +16,7 @@
 //! Lock order: maintenance ▸ obsolete files ▸ shard.
 
 use super::flush::Maintenance;
+use crate::block::catalog::Catalog;
 use crate::directory::{Directory, if_room};
 use crate::engine::damage::contents::Contents;
 use crate::engine::damage::quarantine;
@@ -26,7 +27,7 @@ use crate::head::{MINUTE_MS, RING_MS};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
 use model::{Clock, Ledger, Shard, TimeRange};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use std::sync::Arc;
 pub(in crate::engine) enum Disposal {
     /// Delete a block that has expired, or whose shard was given up.
     Delete,
-    /// Delete a new file that never entered a shard's list.
+    /// Delete a catalog, or a new block that never entered a shard's list.
     Discard,
     /// Delete the input of a merge, once the contents list no longer has it.
     Replace,
@@ -46,17 +47,38 @@ pub(in crate::engine) enum Disposal {
     Sync,
 }
 
-/// A block file that waits for its removal.
-#[derive(Clone, Copy)]
+/// A block or catalog file that waits for its removal.
+#[derive(Clone)]
 struct Obsolete {
     disposal: Disposal,
+    /// For a catalog, the ids of the blocks whose labels it has.
+    block_ids: Vec<u128>,
     /// Whether it was already obsolete when the current sweep began.
     is_marked: bool,
 }
 
 impl From<Disposal> for Obsolete {
     fn from(disposal: Disposal) -> Obsolete {
-        Obsolete { disposal, is_marked: false }
+        Obsolete { disposal, block_ids: Vec::new(), is_marked: false }
+    }
+}
+
+impl Obsolete {
+    fn catalog(block_ids: Vec<u128>) -> Obsolete {
+        Obsolete { block_ids, ..Disposal::Discard.into() }
+    }
+}
+
+/// Marks blocks whose labels are being written to a catalog, until it is dropped.
+pub(in crate::engine) struct Cataloging<'a> {
+    store: &'a BlockStore,
+    block_ids: &'a [u128],
+    _shared: RwLockReadGuard<'a, ()>,
+}
+
+impl Drop for Cataloging<'_> {
+    fn drop(&mut self) {
+        self.store.cataloging.lock().retain(|id| !self.block_ids.contains(id));
     }
 }
 
@@ -78,6 +100,9 @@ pub(in crate::engine) struct BlockStore {
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// Obsolete block files that the next maintenance run will delete or quarantine.
     obsolete: Mutex<BTreeMap<PathBuf, Obsolete>>,
+    /// The blocks of the catalogs that are being written, and a lock that each of these holds.
+    cataloging: Mutex<Vec<u128>>,
+    catalog_writers: RwLock<()>,
 }
 
 impl BlockStore {
@@ -102,6 +127,8 @@ impl BlockStore {
             window_ms: options.block_window_ms,
             random: options.random.clone(),
             obsolete: Mutex::default(),
+            cataloging: Mutex::default(),
+            catalog_writers: RwLock::default(),
         }
     }
 
@@ -148,9 +175,53 @@ impl BlockStore {
         self.obsolete.lock().remove(path);
     }
 
+    /// Returns the ids of the blocks whose labels may be in files that no shard lists.
     pub fn obsolete_ids(&self) -> Vec<u128> {
-        let id = |path: &PathBuf| block::Header::id_of_file_name(path.file_name()?.to_str()?);
-        self.obsolete.lock().keys().filter_map(id).collect()
+        // A catalog becomes obsolete only after it was written, so this order cannot miss one.
+        let mut ids = self.cataloging.lock().clone();
+        for (path, file) in self.obsolete.lock().iter() {
+            ids.extend(path.file_name().and_then(|name| block::Header::id_of_file_name(name.to_str()?)));
+            ids.extend(&file.block_ids);
+        }
+        ids
+    }
+
+    pub fn begin_catalog<'a>(&'a self, block_ids: &'a [u128]) -> Cataloging<'a> {
+        let _shared = self.catalog_writers.read();
+        self.cataloging.lock().extend(block_ids);
+        Cataloging { store: self, block_ids, _shared }
+    }
+
+    /// Waits until the catalogs that are being written are listed or obsolete.
+    pub fn await_catalogs(&self) {
+        drop(self.catalog_writers.write());
+    }
+
+    /// Schedules the removal of a catalog that is in no shard's list.
+    pub fn dispose_catalog(&self, path: &Path, block_ids: &[u128]) {
+        self.obsolete.lock().insert(path.to_owned(), Obsolete::catalog(block_ids.to_vec()));
+    }
+
+    /// Replaces the catalogs `old` of a shard with `new`, and returns whether `new` is now listed. That needs all of
+    /// its blocks.
+    pub fn replace_catalogs(
+        &self,
+        shard: &ShardStore,
+        old: &[Arc<Catalog>],
+        new: Option<Arc<Catalog>>,
+    ) -> bool {
+        let mut obsolete = self.obsolete.lock();
+        let mut state = shard.state.lock();
+        if new.as_ref().is_some_and(|new| !state.blocks.has_ids(&new.block_ids())) {
+            return false;
+        }
+
+        let before = state.blocks.catalogs();
+        let kept = before.iter().filter(|catalog| !is_among(catalog, old)).cloned();
+        state.blocks.set_catalogs(kept.chain(new.clone()).collect());
+        let after = state.blocks.catalogs();
+        dispose_unlisted(&mut obsolete, &before, &after);
+        new.is_some_and(|new| is_among(&new, &after))
     }
 
     /// Applies `change` and runs `also` under one shard lock, so that reads see both or neither. Returns `None` and
@@ -176,7 +247,9 @@ impl BlockStore {
                     .chain(&removed)
                     .for_each(|block| state.summarized.changed(block.meta().span));
             }
+            let catalogs = state.blocks.catalogs();
             let done = state.change_blocks(self.clock.now().0, change).then(|| also(&mut state));
+            dispose_unlisted(&mut obsolete, &catalogs, &state.blocks.catalogs());
             let State { head, blocks, .. } = &mut *state;
             head.restore_minutes(blocks);
             done
@@ -222,6 +295,21 @@ impl BlockStore {
         }
         self.obsolete.lock().retain(|_, file| file.disposal != Disposal::Sync);
         Ok(())
+    }
+}
+
+fn is_among(catalog: &Arc<Catalog>, catalogs: &[Arc<Catalog>]) -> bool {
+    catalogs.iter().any(|other| Arc::ptr_eq(catalog, other))
+}
+
+/// Makes the catalogs obsolete that a shard listed `before` a change, but not `after` it.
+fn dispose_unlisted(
+    obsolete: &mut BTreeMap<PathBuf, Obsolete>,
+    before: &[Arc<Catalog>],
+    after: &[Arc<Catalog>],
+) {
+    for catalog in before.iter().filter(|catalog| !is_among(catalog, after)) {
+        obsolete.insert(catalog.path().to_owned(), Obsolete::catalog(catalog.block_ids()));
     }
 }
 

@@ -55,6 +55,7 @@ impl Engine {
                 }
             }
         }
+        self.blocks.await_catalogs();
         let quarantined = self.clean_other_files(&mut self.tasks.maintenance.lock())?;
         if quarantined.iter().any(|deletion| !deletion.is_expiry()) {
             return refused(format!(

@@ -53,6 +53,11 @@ impl Engine {
 
     /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
     pub(in crate::engine) fn check_free_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
+        if self.release_catalogs()? {
+            // The reserve must be checked even if this fails. The next sweep reports the error.
+            let _ = self.sweep(maintenance);
+        }
+
         let shortage = self.shortage()?;
         let has_space = shortage.is_none();
         // Reopen the WAL even below the reserve, because a deletion needs it.

@@ -17,14 +17,16 @@
 //! * Cache entries of blocks that the shard no longer has never contribute to a result.
 
 use super::lru::{self, Cached};
+use super::selection::Search;
+use crate::block::catalog::{Catalog, Group, Presence};
 use crate::engine::Engine;
 use crate::head::Head;
 use crate::postings::{self, union};
-use crate::shard::{Pace, State, fold_head, in_steps};
+use crate::shard::{Pace, SLOTS_PER_LOCK, State, fold_head, in_steps};
 use crate::{Result, block};
 use foldhash::HashMap;
 use hashbrown::HashTable;
-use model::{Error, LabelQuery, Labels, Limited, Matcher, SeriesId, TimeRange};
+use model::{Error, LabelQuery, Labels, Limited, MatchOp, Matcher, SeriesId, TimeRange, namespace};
 use parking_lot::MutexGuard;
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
@@ -38,6 +40,39 @@ struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
+}
+
+impl LookupKey {
+    /// Returns the selectors. Having none means the same as having one without matchers.
+    fn selectors(&self) -> impl Iterator<Item = &[Matcher]> {
+        self.selectors.iter().map(Vec::as_slice).chain(self.selectors.is_empty().then_some(&[][..]))
+    }
+
+    /// Returns whether a matching series of `group` has the name or value `text` in `range`, or `None` if its catalog
+    /// fails.
+    fn has_text(&self, text: &str, group: &Group, range: TimeRange) -> Result<Option<bool>> {
+        let has_label = match &self.name {
+            Some(name) => Matcher::equal(name, text),
+            None => Matcher::new(text, MatchOp::NotEqual, "").expect("BUG: only a regex can be invalid"),
+        };
+        let mut is_found = false;
+        for matchers in self.selectors() {
+            let mut matchers = matchers.to_vec();
+            if matchers.iter().all(|matcher| matcher.name != namespace::LABEL) {
+                matchers.push(namespace::matcher(namespace::DEFAULT));
+            }
+            matchers.push(has_label.clone());
+
+            let is_done = group.select(&matchers, range, &|_| true, &mut |_, _| {
+                is_found = true;
+                Ok(false)
+            })?;
+            if is_found || !is_done {
+                return Ok(is_found.then_some(true));
+            }
+        }
+        Ok(Some(false))
+    }
 }
 
 /// Returns the series of `index` that match any selector, or `None` for all series.
@@ -217,6 +252,13 @@ enum BlockTexts {
     Timed(Box<[(u32, TimeRange)]>),
 }
 
+/// The cached label names or values of a catalog.
+struct CachedCatalog {
+    catalog: Weak<Catalog>,
+    /// Interned string ids, each with the times at which it has samples.
+    texts: Box<[(u32, Presence)]>,
+}
+
 /// The cache entry of one query.
 #[derive(Default)]
 pub(in crate::engine) struct CachedTexts {
@@ -225,6 +267,8 @@ pub(in crate::engine) struct CachedTexts {
     heads: Vec<HeadTexts>,
     /// Keyed by block reader number.
     blocks: HashMap<u64, CachedBlock>,
+    /// Keyed by catalog number.
+    catalogs: HashMap<u64, CachedCatalog>,
     /// Whether anything was added since the last call to `prune`.
     has_grown: bool,
 }
@@ -240,6 +284,10 @@ impl CachedTexts {
         range: TimeRange,
         marks: &mut Vec<bool>,
     ) -> Result<()> {
+        if state.head.may_overlap(range) && self.mark_few_in_head(key, &state.head, range, marks)? {
+            return Ok(());
+        }
+
         while state.head.may_overlap(range) {
             if self.number_head_texts(key, shard, state).is_none() {
                 continue;
@@ -256,6 +304,46 @@ impl CachedTexts {
             }
         }
         Ok(())
+    }
+
+    /// Flags the texts of the matching series one by one, if these are few. Returns whether they are.
+    fn mark_few_in_head(
+        &mut self,
+        key: &LookupKey,
+        head: &Head,
+        range: TimeRange,
+        marks: &mut Vec<bool>,
+    ) -> Result<bool> {
+        let is_wide = |matchers: &[Matcher]| matchers.iter().all(|matcher| matcher.name == namespace::LABEL);
+        if key.selectors().any(is_wide) {
+            return Ok(false);
+        }
+        let series = matching_series(&key.selectors, &head.index)?;
+        let Some(mut series) = series.filter(|series| series.len() <= SLOTS_PER_LOCK as usize) else {
+            return Ok(false);
+        };
+
+        let known = self.texts.ends.len();
+        let mut mark = |text: &str| {
+            let number = self.texts.number(text) as usize;
+            marks.resize(marks.len().max(number + 1), false);
+            marks[number] = true;
+        };
+        series.retain(|&slot| head.overlaps(slot, range));
+        match &key.name {
+            Some(name) => head
+                .index
+                .values_in(&series, name)
+                .into_iter()
+                .filter(|value| !value.is_empty())
+                .for_each(mark),
+            None => series
+                .iter()
+                .flat_map(|&slot| head.index.labels_in(slot))
+                .for_each(|label| mark(head.index.pair(label).0)),
+        }
+        self.has_grown |= self.texts.ends.len() > known;
+        Ok(true)
     }
 
     /// Interns the texts that a head has gained since the last query. Returns `None` if it was rebuilt meanwhile.
@@ -284,6 +372,49 @@ impl CachedTexts {
             }
             self.has_grown = true;
         })
+    }
+
+    /// Flags the label names or values that a group has in the query's time range. Returns `false` if it has no catalog
+    /// that can tell.
+    fn mark_catalog(
+        &mut self,
+        key: &LookupKey,
+        group: &Group,
+        range: TimeRange,
+        marks: &mut Vec<bool>,
+    ) -> Result<bool> {
+        let Some(catalog) = group.listing_catalog() else { return Ok(false) };
+        if !self.catalogs.contains_key(&catalog.number()) {
+            let mut texts = Vec::new();
+            for matchers in key.selectors() {
+                let mut visit = |text: &str, presence| texts.push((self.texts.number(text), presence));
+                if !group.visit_texts(key.name.as_deref(), matchers, &mut visit)? {
+                    return Ok(false);
+                }
+                // Each of thousands of selectors may match every text.
+                if key.selectors.len() > 1 {
+                    Presence::merge_equal(&mut texts);
+                }
+            }
+            let cached = CachedCatalog { catalog: Arc::downgrade(catalog), texts: texts.into() };
+            self.catalogs.insert(catalog.number(), cached);
+            self.has_grown = true;
+        }
+
+        marks.resize(self.texts.ends.len(), false);
+        for (text, presence) in &self.catalogs[&catalog.number()].texts {
+            let mark = &mut marks[*text as usize];
+            if *mark {
+                continue;
+            }
+            let overlaps = match presence.overlaps(range) {
+                None => key.has_text(self.texts.get(*text), group, range)?,
+                known => known,
+            };
+            let Some(overlaps) = overlaps else { return Ok(false) };
+            *mark = overlaps;
+        }
+        Ok(true)
     }
 
     /// Flags the label names or values that a block has in the query's time range.
@@ -393,6 +524,7 @@ impl Cached for CachedTexts {
             return None;
         }
         self.blocks.retain(|_, known| known.block.strong_count() > 0);
+        self.catalogs.retain(|_, known| known.catalog.strong_count() > 0);
         let mut is_used = vec![false; self.texts.ends.len()];
         let mut bytes = self.texts.bytes();
         for head in &self.heads {
@@ -411,6 +543,10 @@ impl Cached for CachedTexts {
                     texts.iter().for_each(|&(text, _)| is_used[text as usize] = true);
                 }
             }
+        }
+        for known in self.catalogs.values() {
+            bytes += size_of::<(u64, CachedCatalog)>() * 2 + size_of_val(&*known.texts);
+            known.texts.iter().for_each(|&(text, _)| is_used[text as usize] = true);
         }
         // Reset the cache entry when most of its strings belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
@@ -446,8 +582,12 @@ impl Engine {
                     found.mark_head(key, shard.number, state, range, &mut marks)
                 });
                 head?;
-                for block in blocks.iter() {
-                    found.mark_block(key, block, range, &mut marks)?;
+                for group in blocks.groups.iter().filter(|group| group.blocks_in(range).next().is_some()) {
+                    if !found.mark_catalog(key, group, range, &mut marks)? {
+                        group
+                            .blocks_in(range)
+                            .try_for_each(|block| found.mark_block(key, block, range, &mut marks))?;
+                    }
                 }
                 query.account.check()?;
                 // The texts, and their copies in the result.
@@ -470,7 +610,7 @@ impl Engine {
         let (mut bytes, mut memory) = (0, query.account.charge(0));
         for matchers in selectors {
             self.caches.selections.with_entry(lru::key(None, [&matchers[..]]), |found| {
-                let mut matchers = matchers.iter().collect();
+                let mut search = Search::new(self.key, matchers, found);
                 for shard in self.wanted(query.shards.as_ref()) {
                     query.account.check()?;
                     let mut counted = |labels: Labels| {
@@ -478,22 +618,24 @@ impl Engine {
                         labels
                     };
                     let (head, blocks) = self.view_shard(shard, range, |state| {
-                        let select = |head: &Head| postings::resolve_next(&head.index, &mut matchers);
-                        fold_head(state, select, |(), head, slot| {
-                            if head.overlaps(slot, range) {
-                                let id = head.series[slot as usize].id;
-                                seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
-                            }
-                            Ok(())
-                        })
+                        fold_head(
+                            state,
+                            |head| search.in_head(head, range),
+                            |(), head, slot| {
+                                if head.overlaps(slot, range) {
+                                    let id = head.series[slot as usize].id;
+                                    seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
+                                }
+                                Ok(())
+                            },
+                        )
                     });
                     head?;
-                    for block in blocks.iter() {
-                        for (_, id, labels) in found.in_block(self.key, &mut matchers, block, range)? {
-                            seen.entry(id).or_insert_with(|| counted(labels.clone()));
-                        }
-                    }
-                    found.limit(self.caches.selections.bytes_max);
+                    search.in_blocks(&blocks.groups, range, &|_| true, |id, labels, _| {
+                        seen.entry(id).or_insert_with(|| counted(labels()));
+                        Ok(())
+                    })?;
+                    search.limit(self.caches.selections.bytes_max);
                     memory.cover(bytes)?;
                 }
                 Ok::<(), Error>(())

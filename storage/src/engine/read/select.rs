@@ -1,11 +1,13 @@
 //! The read path: the engine's implementation of [`Source`].
 
 use super::lru;
+use super::selection::Search;
+use crate::block::catalog::{Group, Place};
 use crate::engine::Engine;
 use crate::engine::summaries::summarized::times_of;
 use crate::head::{Head, Snapshot};
 use crate::shard::{State, fold_head};
-use crate::{block, merge, postings};
+use crate::{block, merge};
 use model::downsample::{DAY_MS, Resolution, Summary, Tiers};
 use model::fragment::Division;
 use model::{
@@ -23,7 +25,7 @@ pub(in crate::engine) struct Selected {
     pub id: SeriesId,
     pub labels: Labels,
     head: Option<Snapshot>,
-    blocks: Vec<(Arc<block::Reader>, u32)>,
+    blocks: Vec<Place>,
 }
 
 impl Selected {
@@ -34,25 +36,26 @@ impl Selected {
 
     /// Returns a key by which series are read in the order of their files.
     pub fn place(&self) -> Option<(u64, u32)> {
-        self.blocks.first().map(|(block, number)| (block.number(), *number))
+        self.blocks.first().map(|place| (place.block().number(), place.series().number))
     }
 
     /// Returns the memory in bytes, apart from the chunks that are shared with the head.
     pub fn memory(&self) -> usize {
-        let blocks = self.blocks.capacity() * size_of::<(Arc<block::Reader>, u32)>();
+        let blocks = self.blocks.capacity() * size_of::<Place>()
+            + self.blocks.iter().map(Place::memory).sum::<usize>();
         size_of::<Selected>() + self.labels.memory() + blocks + self.head.as_ref().map_or(0, Snapshot::memory)
     }
 
     /// Returns the average size of a row in the series' blocks, or 0 if it has none.
     pub fn bytes_per_row(&self) -> f64 {
-        let blocks = self.blocks.iter().map(|(block, _)| block.meta());
+        let blocks = self.blocks.iter().map(|place| place.block().meta());
         blocks.clone().map(|meta| meta.bytes).sum::<u64>() as f64
             / blocks.map(|meta| meta.samples).sum::<u64>().max(1) as f64
     }
 
     /// Estimates the largest possible decoded size from the totals of the blocks, without reading them.
     fn decoded_bytes_max(&self) -> u64 {
-        let blocks = self.blocks.iter().map(|(block, _)| block.meta());
+        let blocks = self.blocks.iter().map(|place| place.block().meta());
         let head = self.head.as_ref().map_or(0, Snapshot::decoded_bytes_max);
         head + blocks.map(|meta| 16 * meta.samples + (4 << 10) * meta.histograms).sum::<u64>()
     }
@@ -61,8 +64,8 @@ impl Selected {
     pub fn measure(&self, range: TimeRange, places: &mut Cursors) -> crate::Result<block::Slices> {
         let mut slices = block::Slices::default();
         self.head.iter().for_each(|head| head.measure(range, &mut slices));
-        for (at, (block, ordinal)) in overlapping(&self.blocks, range) {
-            places.get(at).measure(block, *ordinal, range, &mut slices)?;
+        for (at, place) in overlapping(&self.blocks, range) {
+            places.get(at, place).measure(place.block(), place.series(), range, &mut slices)?;
         }
         Ok(slices)
     }
@@ -88,6 +91,8 @@ impl Selected {
 /// The blocks of a shard that overlap a time range.
 pub(in crate::engine) struct BlocksIn {
     all: Arc<[Arc<block::Reader>]>,
+    /// All blocks of the shard, divided by their catalogs.
+    pub groups: Arc<[Group]>,
     range: TimeRange,
 }
 
@@ -97,31 +102,49 @@ impl BlocksIn {
     }
 }
 
-/// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
+/// Reusable cursors for the blocks that were read last. Adjacent series are mostly in the same blocks.
 #[derive(Default)]
-pub(in crate::engine) struct Cursors(Vec<block::SampleCursor>);
+pub(in crate::engine) struct Cursors {
+    /// Each cursor with the number of its block.
+    all: Vec<(u64, block::SampleCursor)>,
+    /// Positions of the cursor that was used last, and of the one that is replaced next.
+    last: usize,
+    oldest: usize,
+    /// Number of blocks of the series that had the most.
+    blocks_max: usize,
+}
 
 impl Cursors {
     /// Maximum number of cursors. Each pins a few pages, regardless of the cache size.
     const MAX: usize = 512;
+    /// Number of cursors beyond those of one series, for neighbours that have begun or ended at other times.
+    const SPARE: usize = 8;
 
-    /// Returns the cursor for position `at`. All later positions share the last one.
-    fn get(&mut self, at: usize) -> &mut block::SampleCursor {
-        let at = at.min(Cursors::MAX - 1);
-        if at >= self.0.len() {
-            self.0.resize_with(at + 1, block::SampleCursor::default);
-        }
-        &mut self.0[at]
+    /// Returns the cursor for a place, which is at position `at` in the list of its series.
+    fn get(&mut self, at: usize, place: &Place) -> &mut block::SampleCursor {
+        let number = place.block().number();
+        let mut positions = (self.last..self.all.len()).chain(0..self.last);
+        self.blocks_max = self.blocks_max.max(at + 1);
+        self.last = match positions.find(|&position| self.all[position].0 == number) {
+            Some(position) => position,
+            None if self.all.len() < Cursors::MAX.min(self.blocks_max + Cursors::SPARE) => {
+                self.all.push(Default::default());
+                self.all.len() - 1
+            }
+            None => {
+                let position = self.oldest;
+                self.oldest = (position + 1) % self.all.len();
+                position
+            }
+        };
+
+        let (block, cursor) = &mut self.all[self.last];
+        *block = number;
+        cursor
     }
 
-    fn read(
-        &mut self,
-        at: usize,
-        (block, ordinal): &(Arc<block::Reader>, u32),
-        range: TimeRange,
-        into: &mut Samples,
-    ) -> crate::Result<()> {
-        self.get(at).read(block, *ordinal, range, into)
+    fn read(&mut self, at: usize, place: &Place, range: TimeRange, into: &mut Samples) -> crate::Result<()> {
+        self.get(at, place).read(place.block(), place.series(), range, into)
     }
 }
 
@@ -150,23 +173,20 @@ thread_local! {
 }
 
 /// Returns the entries of a series' block list that overlap `range`, with their positions.
-fn overlapping(
-    blocks: &[(Arc<block::Reader>, u32)],
-    range: TimeRange,
-) -> impl Iterator<Item = (usize, &(Arc<block::Reader>, u32))> {
-    blocks.iter().enumerate().filter(move |(_, (block, _))| block.meta().span.overlaps(&range))
+fn overlapping(blocks: &[Place], range: TimeRange) -> impl Iterator<Item = (usize, &Place)> {
+    blocks.iter().enumerate().filter(move |(_, place)| place.block().meta().span.overlaps(&range))
 }
 
 /// Replaces the contents of `into` with one series' samples in `range`, merged from the head and blocks.
 pub(in crate::engine) fn combine(
     range: TimeRange,
     head: Option<&Snapshot>,
-    blocks: &[(Arc<block::Reader>, u32)],
+    blocks: &[Place],
     places: &mut Cursors,
     into: &mut Samples,
 ) -> crate::Result<()> {
     into.clear();
-    let spans = || overlapping(blocks, range).map(|(_, (block, _))| block.meta().span);
+    let spans = || overlapping(blocks, range).map(|(_, place)| place.block().meta().span);
     let are_in_order = || spans().is_sorted_by(|a, b| a.max < b.min);
     match (head, blocks) {
         (None, _) if are_in_order() => {
@@ -323,10 +343,21 @@ impl Collector<'_> {
             let id = self.key.id(&bytes);
             if wanted(id) {
                 let selected = self.entry(id, || Labels::from_canonical(&bytes))?;
-                selected.blocks.push((block.clone(), number));
+                selected.blocks.push(Place::new(block, number));
             }
         }
         Ok(())
+    }
+
+    /// Adds the series of a group that have one of the sorted `ids`. Returns `false` if it has no usable catalog.
+    pub fn find_in_catalog(&mut self, group: &Group, ids: &[SeriesId]) -> crate::Result<bool> {
+        group.find(ids, self.range, &mut |labels, places| {
+            let id = self.key.id(labels);
+            if ids.binary_search(&id).is_ok() {
+                self.entry(id, || Labels::from_canonical(labels))?.blocks.append(places);
+            }
+            Ok(true)
+        })
     }
 
     /// Returns the entry for `id`, creating it if necessary. Equal ids mean equal labels, because the head checks for
@@ -363,7 +394,11 @@ impl Engine {
         read: impl FnOnce(&mut MutexGuard<'_, State>) -> T,
     ) -> (T, BlocksIn) {
         let mut state = shard.state.lock();
-        (read(&mut state), BlocksIn { all: state.blocks.shared().clone(), range })
+        let result = read(&mut state);
+        (
+            result,
+            BlocksIn { all: state.blocks.shared().clone(), groups: state.blocks.groups().clone(), range },
+        )
     }
 
     fn collect_all(
@@ -377,51 +412,18 @@ impl Engine {
     ) -> Result<(Vec<Selected>, Reservation), Error> {
         let (mut series, mut bytes, mut memory) = (Vec::new(), size_of::<Set>(), account.charge(0));
         self.caches.selections.with_entry(lru::key(None, [matchers]), |found| {
-            let mut matchers = matchers.iter().collect();
+            let mut search = Search::new(self.key, matchers, found);
             let shard_count = self.wanted(shards).count();
             for (done, shard) in (1..).zip(self.wanted(shards)) {
                 account.check()?;
                 let first = series.len();
                 let mut collector = self.collector(range, true, &mut series);
                 collector.series_max = series_max;
-                let (blocks, days) = {
-                    let mut state = shard.state.lock();
-                    collector.head_yielding(&mut state, |head| {
-                        postings::resolve_next(&head.index, &mut matchers)
-                    })?;
-                    // Summaries do not speed up a shorter range.
-                    let is_long = range.max.0.saturating_sub(range.min.0) >= DAY_MS;
-                    (
-                        state.blocks.shared().clone(),
-                        if is_long { state.summarized_in(range) } else { Vec::new() },
-                    )
-                };
-                for block in blocks.iter().filter(|block| block.meta().span.overlaps(&range)) {
-                    for (number, id, labels) in found.in_block(self.key, &mut matchers, block, range)? {
-                        collector.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
-                    }
-                }
-                let has_summaries = |block: &&Arc<block::Reader>| {
-                    let span = block.meta().span;
-                    !days.is_empty()
-                        && !span.overlaps(&range)
-                        && times_of(span).any(|times| times.overlaps(&range))
-                };
-                if !days.is_empty()
-                    && blocks.iter().filter(has_summaries).all(|block| block.problem().is_none())
-                {
-                    for block in blocks.iter().filter(has_summaries) {
-                        for (number, id, _) in
-                            found.in_block(self.key, &mut matchers, block, TimeRange::ALL)?
-                        {
-                            if let Some(at) = collector.by_id.find(id, |at| collector.series[at].id) {
-                                collector.series[at as usize].blocks.push((block.clone(), number));
-                            }
-                        }
-                    }
+                let days = self.collect_shard(shard, &mut search, &mut collector)?;
+                if !days.is_empty() {
                     summarized.insert(shard.number, days);
                 }
-                found.limit(self.caches.selections.bytes_max);
+                search.limit(self.caches.selections.bytes_max);
                 // One shard has a small part of the series, so counting it afterwards is early enough.
                 bytes += series[first..].iter().map(Selected::memory).sum::<usize>();
                 // Shards are random samples, so the list can grow to its final size at once, instead of doubling.
@@ -436,6 +438,44 @@ impl Engine {
         series.shrink_to_fit();
         memory.set(bytes as u64);
         Ok((series, memory))
+    }
+
+    /// Collects the series of one shard, and returns the times at which summaries can stand in for their samples.
+    fn collect_shard(
+        &self,
+        shard: &crate::shard::ShardStore,
+        search: &mut Search<'_>,
+        collector: &mut Collector<'_>,
+    ) -> crate::Result<Vec<TimeRange>> {
+        let range = collector.range;
+        let (days, blocks) = self.view_shard(shard, range, |state| {
+            collector.head_yielding(state, |head| search.in_head(head, range))?;
+            // Summaries do not speed up a shorter range.
+            let is_long = range.max.0.saturating_sub(range.min.0) >= DAY_MS;
+            Ok::<_, crate::Error>(if is_long { state.summarized_in(range) } else { Vec::new() })
+        });
+        let days = days?;
+
+        search.in_blocks(&blocks.groups, range, &|_| true, |id, labels, places| {
+            collector.entry(id, labels)?.blocks.append(places);
+            Ok(())
+        })?;
+
+        let has_summaries = |block: &block::Reader| {
+            let span = block.meta().span;
+            !span.overlaps(&range) && times_of(span).any(|times| times.overlaps(&range))
+        };
+        if days.is_empty() || blocks.all.iter().any(|block| has_summaries(block) && block.problem().is_some())
+        {
+            return Ok(Vec::new());
+        }
+        search.in_blocks(&blocks.groups, TimeRange::ALL, &has_summaries, |id, _, places| {
+            if let Some(at) = collector.by_id.find(id, |at| collector.series[at].id) {
+                collector.series[at as usize].blocks.append(places);
+            }
+            Ok(())
+        })?;
+        Ok(days)
     }
 
     /// Creates a collector for one shard that appends to `series`.

@@ -1,13 +1,77 @@
-//! Caches which series of each block match a selector.
+//! Finds the series that match a selector in heads, catalogs and blocks.
 //!
-//! Dashboards and rules repeat the same selectors and blocks are immutable, so the matching series are cached with
-//! their ids and labels. Head series are looked up on every call.
+//! Dashboards and rules repeat the same selectors and blocks are immutable, so the matching series of a block without a
+//! catalog are cached with their ids and labels. Heads and catalogs are searched on every call.
 
 use super::lru::Cached;
+use crate::block::catalog::{Group, Place};
+use crate::head::Head;
 use crate::{Result, block, postings};
 use foldhash::HashMap;
 use model::{Labels, Matcher, SeriesId, SeriesKey, Table, TimeRange};
 use std::sync::{Arc, Weak};
+
+/// The search for one selector, shard by shard.
+pub(in crate::engine) struct Search<'a> {
+    key: SeriesKey,
+    matchers: &'a [Matcher],
+    /// The matchers in the order that suited the previous index.
+    ordered: Vec<&'a Matcher>,
+    cache: &'a mut CachedSeries,
+}
+
+impl<'a> Search<'a> {
+    pub fn new(key: SeriesKey, matchers: &'a [Matcher], cache: &'a mut CachedSeries) -> Search<'a> {
+        Search { key, matchers, ordered: matchers.iter().collect(), cache }
+    }
+
+    /// Returns the slots of the matching series, or none if the head has no samples in `range`.
+    pub fn in_head(&mut self, head: &Head, range: TimeRange) -> Result<Vec<u32>> {
+        if !head.span().is_some_and(|span| span.overlaps(&range)) {
+            return Ok(Vec::new());
+        }
+        postings::resolve_next(&head.index, &mut self.ordered)
+    }
+
+    /// Visits the matching series that may have samples in `range` in the blocks that satisfy `is_wanted`. `visit` gets
+    /// the id, the labels, and places that it may take.
+    ///
+    /// A place is visited twice if its catalog fails halfway. Equal samples are merged, so that changes no result.
+    pub fn in_blocks(
+        &mut self,
+        groups: &[Group],
+        range: TimeRange,
+        is_wanted: &dyn Fn(&block::Reader) -> bool,
+        mut visit: impl FnMut(SeriesId, &dyn Fn() -> Labels, &mut Vec<Place>) -> Result<()>,
+    ) -> Result<()> {
+        let mut places = Vec::new();
+        for group in groups {
+            let is_done = group.select(self.matchers, range, is_wanted, &mut |labels, places| {
+                visit(self.key.id(labels), &|| Labels::from_canonical(labels), places).map(|()| true)
+            })?;
+            if is_done {
+                continue;
+            }
+
+            for block in group.blocks_in(range).filter(|block| is_wanted(block)) {
+                for (number, id, labels) in self.cache.in_block(self.key, &mut self.ordered, block, range)? {
+                    places.clear();
+                    places.push(Place::new(block, number));
+                    visit(id, &|| labels.clone(), &mut places)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Empties the cache entry if its series take more than `bytes_max`. A block may have far more matching series than
+    /// a query selects in its time range, so the query's own limits do not bound the entry.
+    pub fn limit(&mut self, bytes_max: u64) {
+        if self.cache.series_bytes as u64 > bytes_max {
+            *self.cache = CachedSeries { is_too_large: true, ..CachedSeries::default() };
+        }
+    }
+}
 
 /// A matching series in one block.
 struct Match {
@@ -40,16 +104,8 @@ pub(in crate::engine) struct CachedSeries {
 }
 
 impl CachedSeries {
-    /// Forgets all series if they take more than `bytes_max`. A block may have far more matching series than a query
-    /// selects in its time range, so the query's own limits do not bound the entry.
-    pub fn limit(&mut self, bytes_max: u64) {
-        if self.series_bytes as u64 > bytes_max {
-            *self = CachedSeries { is_too_large: true, ..CachedSeries::default() };
-        }
-    }
-
     /// Returns the number, id and labels of the block's series that match and may have samples in `range`.
-    pub fn in_block<'a>(
+    fn in_block<'a>(
         &'a mut self,
         key: SeriesKey,
         matchers: &mut Vec<&Matcher>,

@@ -123,6 +123,7 @@ impl Engine {
         let (engine, last_use) = start.assemble(blocks, deleted, log, audit)?;
 
         engine.restore_summarized()?;
+        engine.open_catalogs()?;
         if !is_read_only {
             engine.restore_active(last_use);
             if is_log_outdated && engine.wal.health.check_writable().is_ok() {

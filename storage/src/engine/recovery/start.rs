@@ -79,7 +79,8 @@ impl<'a> Start<'a> {
             selections: Lru::new(eighth, ledger.clone()),
         };
         let page_bytes = options.block_cache_bytes - 2 * eighth;
-        let files = block::Files::with_ledger(dir.vfs.clone(), page_bytes, ledger.clone());
+        let files =
+            block::Files::with_limits(dir.vfs.clone(), page_bytes, options.open_files_max, ledger.clone());
 
         Start { dir, options, clock, progress, identity, usage, budget, files, caches }
     }
@@ -199,6 +200,7 @@ impl<'a> Start<'a> {
 
         let tasks = Tasks {
             compaction: Mutex::new(()),
+            cataloging: Mutex::new(()),
             maintenance: Mutex::new(flush::Maintenance::new(generation, clock.now())),
             scrubbed: Mutex::new(scrub.progress),
             scrub: Mutex::new(scrub),

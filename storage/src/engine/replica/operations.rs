@@ -94,7 +94,7 @@ impl Replica for Engine {
         let mut exported = false;
         let mut reservation = self.budget.ledger.charge(Share::Maintenance, 0);
         for ids in series.chunks(EXPORT_STEP) {
-            for series in self.find_series(shard, range, ids)? {
+            for series in self.find_series(shard, range, ids, series.len() <= EXPORT_STEP)? {
                 // Always export at least one series, to guarantee progress.
                 if bytes >= bytes_max && exported {
                     return Ok(Some(series.id));
@@ -174,11 +174,14 @@ impl Replica for Engine {
 
 impl Engine {
     /// Returns those of the sorted `ids` that may have samples in `range`, in the same order.
+    ///
+    /// Unless the export's series `are_few`, it is cheaper to list all ids of each block once than to search a catalog.
     fn find_series(
         &self,
         shard: &crate::shard::ShardStore,
         range: TimeRange,
         ids: &[SeriesId],
+        are_few: bool,
     ) -> crate::Result<Vec<Selected>> {
         let mut found = Vec::new();
         let mut collector = self.collector(range, true, &mut found);
@@ -187,10 +190,14 @@ impl Engine {
         });
         head?;
         let fingerprints = Vec::from_iter(ids.iter().copied().map(block::fingerprint));
-        for block in blocks.iter() {
-            collector.block_series(block, block.find(self.key, &fingerprints)?, |id| {
-                ids.binary_search(&id).is_ok()
-            })?;
+        for group in blocks.groups.iter() {
+            if are_few && collector.find_in_catalog(group, ids)? {
+                continue;
+            }
+            for block in group.blocks_in(range) {
+                let numbers = block.find(self.key, &fingerprints)?;
+                collector.block_series(block, numbers, |id| ids.binary_search(&id).is_ok())?;
+            }
         }
         found.sort_unstable_by_key(|series| series.id);
         Ok(found)

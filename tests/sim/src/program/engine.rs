@@ -149,6 +149,10 @@ impl Process {
             1 => options.block_bytes_max = 16 << 10,
             _ => {}
         }
+        // Otherwise these blocks would be too small for catalogs.
+        if mix(out.env.swarm.seed ^ mix(67)).is_multiple_of(3) {
+            options.catalog_index_bytes_min = 0;
+        }
         options.retention_ms = out.env.swarm.retention_ms;
         if out.env.outside.is_some() {
             database::namespace::configure_engine(&mut options, view, &super::server::settings());
@@ -247,6 +251,9 @@ impl Process {
         match engine.replica.compact(&mut || true) {
             Ok(done) => out.note(format_args!("compact: {done:?}")),
             Err(e) => out.note(format_args!("compact: {e}")),
+        }
+        if let Err(e) = engine.replica.write_catalogs(&mut || true) {
+            out.note(format_args!("catalogs: {e}"));
         }
         if out.clock.is_far_off() {
             engine.look(out);
