@@ -8,7 +8,7 @@ use tests::random::Random;
 use tests::until::until;
 
 /// Sums the series of the metric `name` whose line in `/metrics` contains `labels`.
-fn metric(client: &Client, name: &str, labels: &str) -> f64 {
+pub fn metric(client: &Client, name: &str, labels: &str) -> f64 {
     let text = client.get("/metrics").expect("an answer").body;
     let lines = text.lines().filter(|line| line.starts_with(name) && line.contains(labels));
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()

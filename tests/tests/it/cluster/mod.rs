@@ -1,5 +1,6 @@
 //! Cluster tests with real processes, on loopback and in network namespaces.
 
+mod catalogs;
 mod commands;
 mod copies;
 mod create;

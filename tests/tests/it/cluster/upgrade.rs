@@ -24,7 +24,7 @@ pub fn early_release() -> PathBuf {
 }
 
 /// Returns the binary of the previous release. `cargo xtask test` builds it unless `SARSEN_OLD_BIN` is set.
-fn previous_release() -> PathBuf {
+pub fn previous_release() -> PathBuf {
     let path = PathBuf::from(std::env::var_os("SARSEN_OLD_BIN").expect("SARSEN_OLD_BIN is set"));
     let [old, new] = [&path, &binary()].map(|path| fs::read(path).expect("a program can be read"));
     assert!(old != new, "SARSEN_OLD_BIN names this build, not an earlier release");
@@ -118,7 +118,7 @@ fn check_older_node(load: &Load, client: &Client) {
 }
 
 /// Sends a request until it succeeds.
-fn send(client: &Client, method: &str, path: &str, body: &str) {
+pub fn send(client: &Client, method: &str, path: &str, body: &str) {
     until(path, PATIENCE, || {
         let answer = client.send(method, path, &[], body.as_bytes())?;
         (answer.status < 300).then_some(()).ok_or(answer.body)
@@ -137,7 +137,7 @@ fn values(client: &Client, namespace: &str, query: &str, time_ms: i64) -> Vec<f6
 }
 
 /// Waits until the settings of a namespace satisfy `is_expected` on all nodes. They are null if it does not exist.
-fn await_settings(clients: &[Client], name: &str, is_expected: impl Fn(&Value) -> bool) {
+pub fn await_settings(clients: &[Client], name: &str, is_expected: impl Fn(&Value) -> bool) {
     for client in clients {
         until(&format!("the settings of {name} at {}", client.url()), BOUND, || {
             let listed = client.get(NAMESPACES)?.json();
