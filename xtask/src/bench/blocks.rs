@@ -86,14 +86,19 @@ pub fn is_merged(server: &Server) -> Result<bool> {
     Ok(!starts.any(|start_ms| later.contains(&(start_ms / 1_000))))
 }
 
-/// Returns the disk usage per sample, counting samples and index but not logs and caches.
 fn bytes_a_sample(server: &Server) -> Result<f64> {
-    let folders: &[&str] = if server.system == System::Victoria { &["data", "indexdb"] } else { &["blocks"] };
+    Ok(stored_bytes(server)? as f64 / (LOAD.fleet.series * SCRAPES) as f64)
+}
+
+/// Returns the disk usage of samples and indexes, without logs and caches.
+pub fn stored_bytes(server: &Server) -> Result<u64> {
+    let folders =
+        if server.system == System::Victoria { ["data", "indexdb"] } else { ["blocks", "catalogs"] };
     let mut bytes = 0;
-    for folder in folders {
-        bytes += files(&server.data().join(folder))?.iter().map(|(_, len)| len).sum::<u64>();
+    for folder in folders.map(|folder| server.data().join(folder)).iter().filter(|folder| folder.exists()) {
+        bytes += files(folder)?.iter().map(|(_, len)| len).sum::<u64>();
     }
-    Ok(bytes as f64 / (LOAD.fleet.series * SCRAPES) as f64)
+    Ok(bytes)
 }
 
 /// Returns the name and size of every file under `dir`. Skips files that are deleted during the walk.

@@ -6,6 +6,7 @@ mod blocks;
 mod bodies;
 mod churned;
 mod cluster;
+mod dashboards;
 mod endurance;
 mod head;
 mod import;
@@ -38,6 +39,9 @@ pub struct Options {
     /// Another build of Sarsen, for the system `baseline` and the part `queries`
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
+    /// Scenarios of the part `dashboards`
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "day,tenth,cluster,month")]
+    dashboards: Vec<dashboards::Scenario>,
     /// Nodes of the clusters in the parts `cluster` and `queries`
     #[arg(long, value_delimiter = ',', default_value = "1")]
     nodes: Vec<NonZeroUsize>,
@@ -82,6 +86,8 @@ enum Part {
     Instance,
     /// Lookups and long queries over two weeks of short-lived pods; Sarsen merges them after ten minutes
     Churned,
+    /// CPU time and reads of narrow and wide panels, with up to two million series and 30 days
+    Dashboards,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
     Blocks,
     /// CPU time and latency of each query, beside `--baseline` and without the result cache
@@ -102,6 +108,8 @@ struct Bench<'a> {
     home: PathBuf,
     /// The `PATH` that includes the other systems' binaries.
     path: OsString,
+    /// Further variables for Sarsen, each as `NAME=VALUE`.
+    environment: Vec<String>,
 }
 
 impl Bench<'_> {
@@ -115,6 +123,9 @@ impl Bench<'_> {
         // `env` searches the child's `PATH` and then execs the program, so the child's PID is the server's.
         let mut command = Command::new("env");
         command.env("PATH", &self.path);
+        if system.is_sarsen() {
+            command.args(&self.environment);
+        }
         let baseline = self.options.baseline.as_ref().context("name the other build with --baseline");
         match system {
             System::Sarsen => command.arg(workspace::sarsen()?).arg("server").args(flags),
@@ -173,7 +184,8 @@ impl Bench<'_> {
 pub fn run(options: &Options) -> Result<ExitCode> {
     let path = peers::ensure(&std::env::var_os("PATH").unwrap_or_default())?;
     must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
-    let bench = Bench { options, home: workspace::target_dir()?.join("bench"), path };
+    let bench =
+        Bench { options, home: workspace::target_dir()?.join("bench"), path, environment: Vec::new() };
     let wants = |part| options.parts.contains(&part);
     let mut table = Table::new(&options.systems);
     // The blocks are written first, so that they are merged while the other parts run.
@@ -208,6 +220,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if let Some(servers) = churned {
         churned::measure(servers, &mut table)?;
+    }
+    if wants(Part::Dashboards) {
+        dashboards::measure(&bench, &mut table)?;
     }
     if wants(Part::Endurance) {
         endurance::measure(&bench, &mut table)?;

@@ -175,6 +175,11 @@ impl Server {
         number_after(&fs::read_to_string(format!("/proc/{}/io", self.pid()))?, "write_bytes:")
     }
 
+    /// Returns the number of bytes that the process has read from files, including those in the kernel's cache.
+    pub fn read_bytes(&self) -> Result<f64> {
+        number_after(&fs::read_to_string(format!("/proc/{}/io", self.pid()))?, "rchar:")
+    }
+
     /// Returns whether the node's cluster is safe, and moves no shard.
     pub fn is_safe(&self) -> Result<bool> {
         let status: serde_json::Value = serde_json::from_str(&self.call("GET", "/api/v1/status/cluster")?)?;
