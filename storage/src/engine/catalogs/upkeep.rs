@@ -23,7 +23,7 @@ const WRITING_QUARTERS: u64 = 6;
 struct Job {
     sources: Vec<Source>,
     block_ids: Vec<u128>,
-    /// Estimate of the file size.
+    /// Generous estimate of the file size. A write that fails for lack of space would be repeated every second.
     bytes: u64,
 }
 
@@ -111,7 +111,7 @@ impl Engine {
         let job = |chosen: Vec<usize>| {
             let chosen = chosen.iter().map(|&at| groups[at]);
             let bytes = |group: &Group| {
-                group.catalog().map_or(2 * group.blocks()[0].index_bytes(), |one| one.bytes())
+                group.catalog().map_or(4 * group.blocks()[0].index_bytes(), |one| one.bytes())
             };
             Job {
                 sources: chosen.clone().map(source_of).collect(),
