@@ -556,20 +556,25 @@ fn the_format_page_shows_exactly_what_is_written() {
     assert!(sections.iter().all(|section| page.contains(section)));
 }
 
+/// Returns the bytes of a golden file. With `SARSEN_WRITE_GOLDEN=1`, a missing file is written from `build`.
+pub(crate) fn golden(name: &str, build: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    let path = format!("{}/testdata/{name}.hex", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("SARSEN_WRITE_GOLDEN").is_some() && !Path::new(&path).exists() {
+        let lines: Vec<String> = (build().chunks(32))
+            .map(|line| line.iter().map(|b| format!("{b:02x}")).collect::<Vec<_>>().join(" "))
+            .collect();
+        std::fs::write(&path, lines.join("\n") + "\n").unwrap();
+    }
+    unhex(&std::fs::read_to_string(path).unwrap())
+}
+
 /// Files of every released format version must stay readable. When the builder's output changes, keep the old golden
-/// file and add a new one. `SARSEN_WRITE_GOLDEN=1` writes a missing file.
+/// file and add a new one.
 #[test]
 fn the_golden_file_of_every_version_reads_as_it_did() {
     for version in 1..=format::FORMAT_VERSION {
-        let path = format!("{}/testdata/block-v{version}.hex", env!("CARGO_MANIFEST_DIR"));
         let content = small();
-        if std::env::var_os("SARSEN_WRITE_GOLDEN").is_some() && !Path::new(&path).exists() {
-            let lines: Vec<String> = (build(&content).chunks(32))
-                .map(|line| line.iter().map(|b| format!("{b:02x}")).collect::<Vec<_>>().join(" "))
-                .collect();
-            std::fs::write(&path, lines.join("\n") + "\n").unwrap();
-        }
-        let bytes = unhex(&std::fs::read_to_string(path).unwrap());
+        let bytes = golden(&format!("block-v{version}"), || build(&content));
         let reader = open(&bytes).unwrap();
         reader.verify_contents(KEY).unwrap();
         // The footer re-encodes to the same bytes.

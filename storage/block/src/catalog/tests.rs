@@ -1,5 +1,6 @@
 use super::*;
 use crate::postings::tests::{label_sets, matchers};
+use crate::tests::golden;
 use crate::{Builder, Header, SampleCursor, order};
 use disk::{CrashVfs, OpenMode, Vfs};
 use model::{Labels, Ledger, MatchOp, Matcher, Samples, SeriesKey, Share};
@@ -128,6 +129,27 @@ proptest! {
             }).unwrap();
             prop_assert!(is_found, "{}", labels);
         }
+    }
+}
+
+/// A file that this test cannot read needs a new version, so that nodes replace the catalogs that they have.
+#[test]
+fn golden_catalog_answers_like_a_new_one() {
+    let disk = Disk::new();
+    let block = golden("block-v4", Vec::new);
+    let blocks = [Arc::new(Reader::from_bytes(&block, Path::new("golden.block")).unwrap())];
+    let new = disk.catalog(9, &[Source::Block(blocks[0].clone())], usize::MAX);
+
+    let path = Path::new(DIR).join("golden");
+    let bytes = golden("catalog-v1", || disk.vfs.read(new.path()).unwrap());
+    disk.vfs.open(&path, OpenMode::Create).unwrap().write_all_at(&bytes, 0).unwrap();
+    let old = Arc::new(Catalog::open(&disk.files, &path, 9).unwrap());
+
+    let [old, new] = [old, new].map(|catalog| Group::divide(&blocks, [catalog]).remove(0));
+    for matchers in [&[][..], &[Matcher::equal("instance", "b:9100")]] {
+        let found = select(&old, matchers).unwrap();
+        assert!(!found.is_empty());
+        assert_eq!(Some(found), select(&new, matchers));
     }
 }
 
