@@ -135,8 +135,7 @@ pub(super) struct Delegation<'a> {
     states: Vec<State>,
     began_ms: u64,
     margin_ms: u64,
-    /// How long to wait for owners while no part has finished.
-    patience_ms: u64,
+    timeout_ms: u64,
     /// The part that was passed to the query last.
     current: Option<usize>,
     /// The duration and the number of shards of the first finished part.
@@ -161,7 +160,7 @@ impl<'a> Delegation<'a> {
             states: parts.iter().map(state).collect(),
             began_ms: now_ms,
             margin_ms: SLOW_MARGIN_MS + hedge_after_ms,
-            patience_ms: timeout_ms / 2,
+            timeout_ms,
             current: None,
             first: None,
         }
@@ -214,10 +213,16 @@ impl<'a> Delegation<'a> {
 
     fn slow_at_ms(&self, index: usize) -> Option<u64> {
         let State::Pending(..) = self.states[index] else { return None };
-        let own_shards = self.parts[index].shards.len() as u64;
-        let expected =
-            |(ms, shards): (u64, u64)| SLOW_FACTOR * ms * own_shards.max(shards) / shards + self.margin_ms;
-        Some(self.began_ms + self.first.map_or(self.patience_ms, expected))
+        let Some((first_ms, first_shards)) = self.first else {
+            return Some(self.began_ms + self.timeout_ms / 2);
+        };
+        let part_ms = first_ms * first_shards.max(self.parts[index].shards.len() as u64) / first_shards;
+        let slow_ms = SLOW_FACTOR * part_ms + self.margin_ms;
+
+        // This node needs time to evaluate the part itself. An owner that is hardly late is the better bet, though.
+        let latest_ms = self.timeout_ms.saturating_sub(part_ms);
+        let is_late_by_then = latest_ms >= part_ms + part_ms / 2;
+        Some(self.began_ms + if is_late_by_then { slow_ms.min(latest_ms) } else { slow_ms })
     }
 }
 
@@ -255,7 +260,21 @@ pub fn respond(result: Result<(ShardSet, Vec<u8>), FailureReason>, emit: Emit<'_
 
 #[cfg(test)]
 mod tests {
-    use super::reaches;
+    use super::*;
+
+    #[test]
+    fn silent_owner_is_given_up_while_its_part_can_still_be_evaluated() {
+        let parts =
+            [0, 1].map(|number| Part { shards: ShardSet::from_iter([Shard(number)]), owner: number.into() });
+        let given_up_ms = |own_part_ms| {
+            let mut delegation = Delegation::new(&parts, |part| part.owner == 1, 0, 50, 8_000);
+            assert_eq!(delegation.next(0), Some((0, None)));
+            assert_eq!(delegation.next(own_part_ms), None);
+            delegation.wake_at_ms().unwrap()
+        };
+        assert_eq!([100, 3_000].map(given_up_ms), [500, 5_000]);
+        assert!(given_up_ms(5_000) > 8_000, "the part would not be evaluated in time");
+    }
 
     #[test]
     fn one_shard_that_is_barely_wide_does_not_decide_alone() {
