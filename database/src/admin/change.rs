@@ -5,6 +5,7 @@ use crate::namespace::{Config, Lifetimes, retention, tiers};
 use api::SettingChange;
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
+use model::{TimeRange, Timestamp};
 use std::collections::BTreeMap;
 
 /// Requested values as the user wrote them, by namespace and then by setting name.
@@ -65,7 +66,9 @@ impl<'a> Update<'a> {
     }
 
     /// Returns the lifetimes before and after, if the update changes those of existing data.
-    pub fn lifetimes(&self, view: &View, now_ms: i64) -> Option<[Lifetimes; 2]> {
+    ///
+    /// The present lies somewhere in `now`. An update that expires data is judged by the worst case.
+    pub fn lifetimes(&self, view: &View, now: TimeRange) -> Option<[Lifetimes; 2]> {
         let is_changed =
             !self.is_new && self.differences.iter().any(|one| LIFETIMES.contains(&&*one.setting));
         let mut horizon = view.details.of(self.name).horizon;
@@ -81,9 +84,10 @@ impl<'a> Update<'a> {
                     .and_then(|(round, ms)| round.horizon_due(self.name, ms)),
             );
         }
-        is_changed.then(|| {
-            [&self.before, &self.after].map(|config| Lifetimes::at(self.name, config, horizon, Some(now_ms)))
-        })
+        let then = if self.removing().next().is_some() { now.max } else { now.min };
+        let at =
+            |(config, time): (&Config, Timestamp)| Lifetimes::at(self.name, config, horizon, Some(time.0));
+        is_changed.then(|| [(&self.before, now.min), (&self.after, then)].map(at))
     }
 
     /// Returns the settings whose change expires data.

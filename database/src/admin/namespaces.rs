@@ -14,6 +14,7 @@ use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
 use common::setting::Setting;
 use common::time::print_rfc3339;
+use model::clock::Doubt;
 use model::{Deletion, Share, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,9 +128,14 @@ impl Namespaces {
         updates: &mut [Update<'_>],
         answer: &mut api::NamespaceChanges,
     ) -> Result<(), Error> {
-        let now_ms = self.env.clock().now().0;
+        // Either a doubted clock is right, or the source that contradicts it.
+        let doubt = self.env.clock().doubt();
+        let shown_ms = self.env.clock().now().0;
+        let other_ms = shown_ms.saturating_sub(doubt.map_or(0, Doubt::ahead_ms));
+        let now = TimeRange::new(shown_ms.min(other_ms), shown_ms.max(other_ms));
+
         let changed: Vec<_> =
-            updates.iter_mut().filter_map(|one| Some((one.lifetimes(view, now_ms)?, one))).collect();
+            updates.iter_mut().filter_map(|one| Some((one.lifetimes(view, now)?, one))).collect();
         let plan: Vec<_> =
             changed.iter().map(|([old, new], _)| (new.name.clone(), old.change_to(new))).collect();
         let survey = self.env.measure(&plan, false).await;
@@ -144,7 +150,8 @@ impl Namespaces {
                     .find(name)
                     .is_some_and(|one| one.tenant.former.lock().last().is_some_and(is_former))
             };
-            if loss.lost_to >= Some(new.oldest) && loss.summaries > 0 && !is_undo() {
+            let loses_wanted_times = doubt.is_some() || loss.lost_to >= Some(new.oldest);
+            if loses_wanted_times && loss.summaries > 0 && !is_undo() {
                 let explain = |why: &str| {
                     format!("namespace `{name}`: {why}. It would lose {}", survey::describe(name, loss))
                 };
@@ -184,6 +191,10 @@ impl Namespaces {
             is_rolled_up,
         });
         answer.warnings = survey.warnings;
+        let doubt = doubt.filter(|_| !answer.removes.is_empty());
+        answer
+            .warnings
+            .extend(doubt.map(|doubt| format!("less may be removed than is counted, because {doubt}")));
         Ok(())
     }
 
