@@ -68,6 +68,12 @@ impl Failures {
         2 * 2 * delays_ms.max().unwrap_or(0) * placements as u64
     }
 
+    /// Returns the placements under which a request that began at `since_ms` may have run.
+    fn placements_since(&self, since_ms: u64) -> impl Iterator<Item = &Placement> {
+        let used = self.placements.values().filter(move |(until_ms, _)| until_ms + PLACEMENT_MS >= since_ms);
+        used.map(|(_, view)| &view.placement)
+    }
+
     fn has_failed(&self, part: Part, since_ms: u64) -> bool {
         self.until_ms.get(&part).is_some_and(|until_ms| until_ms + RETURN_MS >= since_ms)
     }
@@ -160,9 +166,17 @@ impl World {
             return false;
         }
 
-        let placements = self.env.failures.placements.values();
-        let mut used = placements.filter(|(until_ms, _)| until_ms + PLACEMENT_MS >= since_ms);
-        used.all(|(_, view)| has_majorities(&view.placement, |node| self.has_answered(node, asked, since_ms)))
+        let has_answered = |node| self.has_answered(node, asked, since_ms);
+        self.env.failures.placements_since(since_ms).all(|placement| has_majorities(placement, has_answered))
+    }
+
+    /// Returns whether every copy could answer the machine `asked` from `since_ms` until now. A removed node has its
+    /// copies until they are rebuilt.
+    pub fn had_all_copies(&mut self, asked: Machine, since_ms: u64) -> bool {
+        self.note_failures();
+        let placements = self.env.failures.placements_since(since_ms);
+        let mut replicas = placements.flat_map(|placement| placement.shards().iter().flatten());
+        replicas.all(|replica| self.has_answered(replica.node, asked, since_ms))
     }
 
     /// Returns whether every member could answer the machine `asked` from `since_ms` until now.

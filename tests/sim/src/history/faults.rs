@@ -178,6 +178,7 @@ impl Driver {
             // A restore may bring these series back.
             self.tenant(&ns).has_own_series = tenant.has_own_series;
             self.tenant(&ns).may_have_groups = tenant.may_have_groups;
+            self.tenant(&ns).may_have_former_groups = tenant.may_have_former_groups;
             self.tenant(&ns).scrapes = tenant.scrapes;
         }
         self.follow_settings();

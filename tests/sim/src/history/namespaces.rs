@@ -37,6 +37,8 @@ pub(super) struct Tenant {
     pub has_own_series: bool,
     /// Whether groups may be stored. Like purged samples, they can outlast their rule in a block that has newer rows.
     pub may_have_groups: bool,
+    /// Whether some of them may belong to a former rule. If its step was never committed, no deletion spares them.
+    pub may_have_former_groups: bool,
     /// Each retention, by the time at which it was set.
     retentions: BTreeMap<i64, i64>,
     /// The last time at which `keep_raw` changed.
@@ -141,6 +143,8 @@ impl Driver {
             }
             let tenant = self.tenant(&ns);
             tenant.retentions.insert(now, new.retention);
+            let has_other_rule = tenant.model.settings.last().is_none_or(|old| old.rollup != new.rollup);
+            tenant.may_have_former_groups |= tenant.may_have_groups && has_other_rule;
             tenant.may_have_groups |= new.keep_raw < new.retention || !new.rolled_up.is_empty();
             tenant.has_own_series |= new.has_rules || tenant.may_have_groups;
             tenant.horizon_max = tenant.horizon_max.max(new.horizon);
@@ -371,7 +375,7 @@ impl Driver {
         let tenant = self.tenant(ns);
         let excuse = Excuse::OwnSeries
             .when(tenant.has_own_series && metric.is_none())
-            .or(Excuse::Groups.when(tenant.may_have_groups && id.is_none()));
+            .or(Excuse::Groups.when(tenant.may_have_groups && id.is_none() || tenant.may_have_former_groups));
         self.expect_or(counted <= most, excuse, Problem::WrongPreview, message);
         self.expect_or(
             counted >= amount.visible,

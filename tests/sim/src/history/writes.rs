@@ -258,7 +258,7 @@ impl Driver {
 
         let series_max = settings.iter().filter_map(|one| one.series_max).min();
         let is_split = self.series_limit(&request.ns, series_max).is_some()
-            && !self.world.had_all_nodes(request.node, self.scheduled_ms(request.began));
+            && !self.world.had_all_copies(request.node, self.scheduled_ms(request.began));
         own.or(self.unavailability(request.node, request.began, failure))
             .or(Excuse::SplitAdmission.when(is_split))
     }

@@ -18,7 +18,7 @@ pub struct Settings {
     /// The time up to which summaries replace the samples. The database chooses when it moves.
     pub horizon: i64,
     /// The rollup rule of `m`, and its `keep_raw`.
-    rollup: Option<[serde_json::Value; 2]>,
+    pub rollup: Option<[serde_json::Value; 2]>,
     pub keep_raw: i64,
     /// The times that rollups have replaced. The database chooses when they grow.
     pub rolled_up: Vec<RangeInclusive<i64>>,
