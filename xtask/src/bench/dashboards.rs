@@ -73,7 +73,7 @@ const PANELS: [(&str, Panel); 8] = [
     (
         "pods by a regular expression",
         Panel::Query(|n, range| {
-            format!(r#"sum(max_over_time(process_resident_memory_bytes{{pod=~".*a{n}f"}}[{range}]))"#)
+            format!(r#"sum(max_over_time(process_resident_memory_bytes{{pod=~".*a{n}"}}[{range}]))"#)
         }),
     ),
     ("metric names", Panel::List("label/__name__/values", None)),
