@@ -5,7 +5,7 @@ use super::automaton::Automaton;
 use super::parse::{self, parse};
 use super::words::words;
 use regex_automata::dfa::{StartKind, dense};
-use regex_syntax::hir::Hir;
+use regex_syntax::hir::{Hir, HirKind};
 use resources::memory::Account;
 use std::sync::OnceLock;
 
@@ -17,9 +17,52 @@ enum Kind {
     Words(Vec<String>),
     Automaton {
         automaton: Box<Automaton>,
+        required: Required,
         /// Built on first use by an index.
         table: OnceLock<Option<Box<Table>>>,
     },
+}
+
+/// A text that every matching string has. Looking for it rejects most strings faster than the automaton.
+enum Required {
+    Suffix(Box<str>),
+    Part(Box<str>),
+    Nothing,
+}
+
+impl Required {
+    fn of(hir: &Hir) -> Required {
+        let HirKind::Concat(parts) = hir.kind() else { return Required::Nothing };
+        let text = |part: &Hir| match part.kind() {
+            HirKind::Literal(literal) => str::from_utf8(&literal.0).ok().map(Box::<str>::from),
+            _ => None,
+        };
+        if let Some(suffix) = parts.last().and_then(text) {
+            return Required::Suffix(suffix);
+        }
+        // The automaton rejects a wrong prefix at once.
+        parts
+            .iter()
+            .skip(1)
+            .filter_map(text)
+            .max_by_key(|text| text.len())
+            .map_or(Required::Nothing, Required::Part)
+    }
+
+    fn is_in(&self, value: &str) -> bool {
+        match self {
+            Required::Suffix(text) => value.ends_with(&**text),
+            Required::Part(text) => value.contains(&**text),
+            Required::Nothing => true,
+        }
+    }
+
+    fn memory(&self) -> usize {
+        match self {
+            Required::Suffix(text) | Required::Part(text) => text.len(),
+            Required::Nothing => 0,
+        }
+    }
 }
 
 /// A fully built DFA transition table.
@@ -51,8 +94,9 @@ impl Anchored {
         Ok(Anchored(match words(&hir, expression.len()) {
             Some(words) => Kind::Words(words),
             None => {
+                let required = Required::of(&hir);
                 let automaton = Box::new(Automaton::new(hir, expression, account)?);
-                Kind::Automaton { automaton, table: OnceLock::new() }
+                Kind::Automaton { automaton, required, table: OnceLock::new() }
             }
         }))
     }
@@ -61,7 +105,9 @@ impl Anchored {
     pub fn memory(&self) -> usize {
         match &self.0 {
             Kind::Words(words) => words.iter().map(|word| size_of::<String>() + 8 + word.len()).sum(),
-            Kind::Automaton { automaton, .. } => automaton.memory() + automaton.table_bytes_max(),
+            Kind::Automaton { automaton, required, .. } => {
+                required.memory() + automaton.memory() + automaton.table_bytes_max()
+            }
         }
     }
 
@@ -70,6 +116,7 @@ impl Anchored {
         match &self.0 {
             Kind::Words(words) if words.len() <= 8 => words.iter().any(|word| word == value),
             Kind::Words(words) => words.binary_search_by(|word| word.as_str().cmp(value)).is_ok(),
+            Kind::Automaton { required, .. } if !required.is_in(value) => false,
             Kind::Automaton { automaton, .. } => match &automaton.alphabet {
                 None => automaton.is_match(value),
                 Some(alphabet) => automaton.is_match(&alphabet.translate(value)),
@@ -88,7 +135,7 @@ impl Anchored {
     /// Returns the DFA for traversing an index, or `None` if the expression has [words](Self::words) or is too large.
     /// A string matches if the end-of-input transition from its last state leads to a match state.
     pub fn table(&self) -> Option<&Table> {
-        let Kind::Automaton { automaton, table } = &self.0 else { return None };
+        let Kind::Automaton { automaton, table, .. } = &self.0 else { return None };
         table.get_or_init(|| build_table(automaton).map(Box::new)).as_deref()
     }
 }
