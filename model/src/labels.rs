@@ -64,6 +64,33 @@ pub fn push(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
+/// Appends the first label of `canonical`, with `rest` in place of all but the first `kept` bytes of its value. Returns
+/// the labels after it, or `None` if there is no such label.
+#[inline]
+pub fn push_changed<'a>(
+    out: &mut Vec<u8>,
+    canonical: &'a [u8],
+    kept: usize,
+    rest: &[u8],
+) -> Option<&'a [u8]> {
+    let (name, value, after) = take_pair(canonical)?;
+    let start = value.get(..kept)?;
+    let header = canonical.len() - after.len() - value.len();
+    let pair = 4 + name.len() + kept + rest.len();
+
+    // If every length takes one byte, as in nearly all labels, the old bytes need only two corrections.
+    if header == 6 + name.len() && pair < 0x80 {
+        let at = out.len();
+        out.extend_from_slice(&canonical[..header + kept]);
+        out.extend_from_slice(rest);
+        out[at + 1] = pair as u8;
+        out[at + header - 1] = (kept + rest.len()) as u8;
+    } else {
+        push(out, name, &[start, rest].concat());
+    }
+    Some(after)
+}
+
 #[inline]
 fn varint_len(value: usize) -> usize {
     (64 - (value as u64 | 1).leading_zeros() as usize).div_ceil(7)
@@ -377,6 +404,17 @@ mod tests {
     fn a_name_twice_or_empty_is_refused() {
         assert_eq!(Labels::from_pairs([("a", "1"), ("a", "2")]), Err(Invalid::Duplicate("a".into())));
         assert_eq!(Labels::from_pairs([("", "1")]), Err(Invalid::EmptyName));
+    }
+
+    #[test]
+    fn changed_label_has_the_canonical_bytes_at_any_length() {
+        for (old, new) in (0..140).flat_map(|old| (0..140).map(move |new| (old, new))) {
+            let [mut before, mut expected, mut changed] = [(); 3].map(|()| Vec::new());
+            push(&mut before, b"pod", &vec![b'a'; old]);
+            push(&mut expected, b"pod", &[vec![b'a'; old / 2], vec![b'b'; new]].concat());
+            assert_eq!(push_changed(&mut changed, &before, old / 2, &vec![b'b'; new]), Some(&[][..]));
+            assert_eq!(changed, expected, "{old} {new}");
+        }
     }
 
     #[test]

@@ -104,9 +104,9 @@ fn encode_labels(mut before: &[u8], labels: &[u8], out: &mut Vec<u8>) {
     put(out, edit::KEEP, 0);
 }
 
-/// Appends the labels of the next row to `out`. `value` is a buffer.
+/// Appends the labels of the next row to `out`.
 #[inline]
-fn decode_labels(input: &mut Input<'_>, before: &[u8], value: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
+fn decode_labels(input: &mut Input<'_>, before: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut before = Input(before);
     loop {
         let word = input.varint()?;
@@ -115,14 +115,7 @@ fn decode_labels(input: &mut Input<'_>, before: &[u8], value: &mut Vec<u8>, out:
             edit::KEEP if count == 0 => return Some(()),
             edit::KEEP => out.extend_from_slice(before.take(count)?),
             edit::SKIP => _ = before.take(count)?,
-            edit::CHANGE => {
-                let (name, old_value, rest) = labels::take_pair(before.0)?;
-                before.0 = rest;
-                value.clear();
-                value.extend_from_slice(old_value.get(..count)?);
-                value.extend_from_slice(input.bytes()?);
-                labels::push(out, name, value);
-            }
+            edit::CHANGE => before.0 = labels::push_changed(out, before.0, count, input.bytes()?)?,
             _ => out.extend_from_slice(input.take(count)?),
         }
     }
@@ -353,7 +346,6 @@ pub(super) struct Cursor<'a> {
     row: Row,
     prediction: Prediction,
     spare_labels: Vec<u8>,
-    spare_value: Vec<u8>,
 }
 
 impl<'a> Cursor<'a> {
@@ -370,7 +362,6 @@ impl<'a> Cursor<'a> {
             row: Row::new(Presence::of(catalog.span())),
             prediction: Prediction::new(),
             spare_labels: Vec::new(),
-            spare_value: Vec::new(),
         }
     }
 
@@ -424,7 +415,7 @@ impl<'a> Cursor<'a> {
     fn decode_next(&mut self) -> Option<()> {
         let mut input = Input(self.run.get(self.at..)?);
         self.spare_labels.clear();
-        decode_labels(&mut input, &self.row.labels, &mut self.spare_value, &mut self.spare_labels)?;
+        decode_labels(&mut input, &self.row.labels, &mut self.spare_labels)?;
         std::mem::swap(&mut self.row.labels, &mut self.spare_labels);
         self.row.presence = Presence::decode(&mut input, self.row.presence)?;
         self.row.locations.clear();
