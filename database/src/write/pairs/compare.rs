@@ -130,7 +130,11 @@ impl<'a> Comparison<'a> {
         let name = labels.as_ref().and_then(Labels::metric_name).unwrap_or_default();
         let is_counter = one.histograms_len > 0 || COUNTER_SUFFIXES.iter().any(|end| name.ends_with(end));
         let live = without_markers(stored.iter().copied());
-        let target = target(labels);
+        // Series without a target share a timestamp only by chance, unless one rule has recorded them.
+        let target = match target(labels) {
+            [None, None] => [Some(METRIC_NAME), Some(name)],
+            target => target,
+        };
         let is_senders = |time| self.record.is_senders(target, time);
         let gaps = Gaps::new(&live, &without_markers(rows_of(self.rows, one)), is_counter, self.check)
             .with_record(&is_senders)
