@@ -6,8 +6,9 @@ use super::table::median;
 use super::{Bench, Table, blocks};
 use anyhow::{Context, Result, ensure};
 use fleet::Fleet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
 
 const HOUR_S: u64 = 3_600;
 const DAY_S: u64 = 24 * HOUR_S;
@@ -180,7 +181,7 @@ fn store(bench: &Bench<'_>, scenario: Scenario, system: System) -> Result<Vec<Se
 /// Finds libfaketime relative to the program `faketime`.
 fn faketime_library(bench: &Bench<'_>) -> Result<PathBuf> {
     let programs = std::env::split_paths(&bench.path).filter(|dir| dir.join("faketime").is_file());
-    let folders = programs.filter_map(|dir| std::fs::read_dir(dir.join("../lib")).ok()).flatten().flatten();
+    let folders = programs.filter_map(|dir| fs::read_dir(dir.join("../lib")).ok()).flatten().flatten();
     let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
     libraries.find(|path| path.is_file()).context("libfaketime is missing; install the package faketime")
 }
@@ -191,6 +192,9 @@ fn ask_all(scenario: Scenario, mut servers: Vec<Server>, table: &mut Table) -> R
     for server in &mut servers {
         server.wait_until("become idle", WAIT_MAX, Duration::ZERO, |server| is_settled(scenario, server))?;
     }
+
+    // Otherwise the CPU time would depend on the pages that the kernel has happened to evict.
+    servers.iter().try_for_each(|server| read_files(&server.data()))?;
 
     let mut add = |quantity: &str, figure| table.add(&format!("{scenario:?}: {quantity}"), system, figure);
     for (name, panel) in &PANELS {
@@ -207,6 +211,18 @@ fn ask_all(scenario: Scenario, mut servers: Vec<Server>, table: &mut Table) -> R
     }
     add("memory, MiB", servers[0].memory_mib()?);
     add("disk, MiB", blocks::stored_bytes(&servers[0])? as f64 / f64::from(1 << 20));
+    Ok(())
+}
+
+/// Reads all files under `dir` into the kernel's cache. Skips those that are deleted meanwhile.
+fn read_files(dir: &Path) -> Result<()> {
+    for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if path.is_dir() {
+            read_files(&path)?;
+        } else if let Ok(mut file) = fs::File::open(&path) {
+            io::copy(&mut file, &mut io::sink()).with_context(|| format!("reading {}", path.display()))?;
+        }
+    }
     Ok(())
 }
 
