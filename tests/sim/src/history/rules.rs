@@ -137,8 +137,10 @@ impl Driver {
             let since_ms = self.scheduled_ms(now - RULE_RECOVERY);
             let can_answer = (0..self.cluster.nodes).any(|node| self.world.had_majority(node, since_ms));
             // Skipped time is an outage of all senders, for which rules wait.
+            let first_turn_with_samples =
+                self.skipped_at.saturating_add(SCRAPE + RULE_OFFSET + RULE_INTERVAL);
             let excuse = Excuse::Postponement
-                .when(!can_answer || self.skipped_at > now - RULE_RECOVERY)
+                .when(!can_answer || first_turn_with_samples > now - RULE_RECOVERY)
                 .or(Excuse::OwnSeries.when(is_limited));
             self.expect_or(fires, excuse, Problem::PageMissing, || {
                 format!("the alert of `{ns}` does not fire")

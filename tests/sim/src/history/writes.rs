@@ -103,6 +103,7 @@ struct Request {
     began: i64,
     /// Whether current samples had confirmed the node's clock when the request began.
     is_clock_confirmed: bool,
+    is_namespace_known: bool,
     /// The settings that nodes used when the request began.
     settings: Vec<Settings>,
 }
@@ -141,12 +142,15 @@ impl Driver {
         let process = self.world.slots[node].process.as_ref();
         let is_clock_confirmed =
             process.is_some_and(|process| process.clock().standing() == ClockTrust::Confirmed);
+        let view = process.and_then(|process| process.view());
+        let is_namespace_known = view.is_some_and(|view| view.namespace_named(ns).is_some());
         let request = Request {
             ns: ns.to_owned(),
             node,
             rows,
             began: self.now(),
             is_clock_confirmed,
+            is_namespace_known,
             settings: self.model(ns).settings.clone(),
         };
         self.note_running(&request);
@@ -259,7 +263,11 @@ impl Driver {
         let series_max = settings.iter().filter_map(|one| one.series_max).min();
         let is_split = self.series_limit(&request.ns, series_max).is_some()
             && !self.world.had_all_copies(request.node, self.scheduled_ms(request.began));
-        own.or(self.unavailability(request.node, request.began, failure))
+        let has_missed_namespace = matches!(failure, Failure::Overtaken)
+            && !request.is_namespace_known
+            && !self.world.had_all_nodes(request.node, self.scheduled_ms(request.began));
+        own.or(Excuse::StaleSettings.when(has_missed_namespace))
+            .or(self.unavailability(request.node, request.began, failure))
             .or(Excuse::SplitAdmission.when(is_split))
     }
 
