@@ -33,6 +33,8 @@ pub enum Part {
     Clock(Machine),
     /// Fails while a node knows neither that its cluster has data, nor a leader that could record it.
     FirstWrite(Machine),
+    /// Fails while a node knows no leader, or cannot exchange messages with the one that it knows.
+    Leader(Machine),
     /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
     Link(Machine, Machine),
 }
@@ -140,6 +142,11 @@ impl World {
                 self.env.failures.note(Part::FirstWrite(machine), now_ms);
             }
 
+            let leader = view.and_then(|view| view.leader).filter(|leader| self.is_leading(Some(*leader)));
+            if !leader.is_some_and(|leader| self.has_answered(leader, machine, now_ms)) {
+                self.env.failures.note(Part::Leader(machine), now_ms);
+            }
+
             // A node stores each placement and deletion before it uses them.
             let is_behind = view.zip(self.env.newest.as_ref());
             let is_behind = is_behind.is_some_and(|(own, (_, newest))| own.epoch() < newest.epoch());
@@ -177,6 +184,12 @@ impl World {
         let placements = self.env.failures.placements_since(since_ms);
         let mut replicas = placements.flat_map(|placement| placement.shards().iter().flatten());
         replicas.all(|replica| self.has_answered(replica.node, asked, since_ms))
+    }
+
+    /// Returns whether the machine `asked` had a leader from `since_ms` until now.
+    pub fn had_leader(&mut self, asked: Machine, since_ms: u64) -> bool {
+        self.note_failures();
+        !self.env.failures.has_failed(Part::Leader(asked), since_ms)
     }
 
     /// Returns whether every member could answer the machine `asked` from `since_ms` until now.

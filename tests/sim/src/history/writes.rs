@@ -263,10 +263,13 @@ impl Driver {
         let series_max = settings.iter().filter_map(|one| one.series_max).min();
         let is_split = self.series_limit(&request.ns, series_max).is_some()
             && !self.world.had_all_copies(request.node, self.scheduled_ms(request.began));
-        let has_missed_namespace = matches!(failure, Failure::Overtaken)
-            && !request.is_namespace_known
-            && !self.world.had_all_nodes(request.node, self.scheduled_ms(request.began));
-        own.or(Excuse::StaleSettings.when(has_missed_namespace))
+        let needs_leader = match failure {
+            Failure::Overtaken => Excuse::StaleSettings.when(!request.is_namespace_known),
+            Failure::Unknown(why) => Excuse::Election.when(why.contains("cannot elect a replica")),
+            _ => None,
+        };
+        let had_leader = self.world.had_leader(request.node, self.scheduled_ms(request.began));
+        own.or(needs_leader.filter(|_| !had_leader))
             .or(self.unavailability(request.node, request.began, failure))
             .or(Excuse::SplitAdmission.when(is_split))
     }
