@@ -6,9 +6,9 @@ use super::table::median;
 use super::{Bench, Table, blocks};
 use anyhow::{Context, Result, ensure};
 use fleet::Fleet;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
-use std::{fs, io};
 
 const HOUR_S: u64 = 3_600;
 const DAY_S: u64 = 24 * HOUR_S;
@@ -194,7 +194,7 @@ fn ask_all(scenario: Scenario, mut servers: Vec<Server>, table: &mut Table) -> R
     }
 
     // Otherwise the CPU time would depend on the pages that the kernel has happened to evict.
-    servers.iter().try_for_each(|server| read_files(&server.data()))?;
+    servers.iter().for_each(|server| read_files(&server.data()));
 
     let mut add = |quantity: &str, figure| table.add(&format!("{scenario:?}: {quantity}"), system, figure);
     for (name, panel) in &PANELS {
@@ -214,16 +214,16 @@ fn ask_all(scenario: Scenario, mut servers: Vec<Server>, table: &mut Table) -> R
     Ok(())
 }
 
-/// Reads all files under `dir` into the kernel's cache. Skips those that are deleted meanwhile.
-fn read_files(dir: &Path) -> Result<()> {
+/// Reads all files under `dir` into the kernel's cache.
+fn read_files(dir: &Path) {
     for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if path.is_dir() {
-            read_files(&path)?;
-        } else if let Ok(mut file) = fs::File::open(&path) {
-            io::copy(&mut file, &mut io::sink()).with_context(|| format!("reading {}", path.display()))?;
+            read_files(&path);
+        } else {
+            // The server may have deleted the file.
+            let _ = fs::read(&path);
         }
     }
-    Ok(())
 }
 
 /// Returns whether a server has finished its background work. Takes [`IDLE`].
