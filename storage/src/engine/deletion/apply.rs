@@ -52,6 +52,8 @@ impl Engine {
             for shard in &self.shards {
                 self.delete_in(shard, &new, &outdated)?;
             }
+            // Running series return with their next sample, and must not count twice.
+            self.recount_namespaces();
             let segment = if_room(self.delete_metadata(families))?.and(segment).unwrap_or(UNLOGGED);
             logged.extend(new.iter().map(|deletion| (segment, deletion.clone())));
         }
