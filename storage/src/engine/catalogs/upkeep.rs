@@ -42,7 +42,10 @@ impl Engine {
 
             let is_listed = match (self.shard(shard), Catalog::open(&self.blocks.files, &path, id)) {
                 (Ok(shard), Ok(catalog)) => self.blocks.replace_catalogs(shard, &[], Some(Arc::new(catalog))),
-                _ => false,
+                (_, opened) => {
+                    self.counters.catalogs_damaged.fetch_add(opened.is_err().into(), Relaxed);
+                    false
+                }
             };
             if !is_listed {
                 self.blocks.dispose(&path, Disposal::Discard);
