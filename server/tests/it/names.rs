@@ -13,7 +13,18 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
     (
         "cargo xtask",
-        &["full", "rest", "without-peers", "seconds", "list", "baseline", "nodes", "screenshots", "tuned"],
+        &[
+            "full",
+            "rest",
+            "without-peers",
+            "seconds",
+            "list",
+            "baseline",
+            "dashboards",
+            "nodes",
+            "screenshots",
+            "tuned",
+        ],
     ),
     ("curl", &["data-binary", "data-urlencode", "fail-with-body"]),
     (
