@@ -301,8 +301,9 @@ impl Driver {
         });
     }
 
-    /// Runs the restore that an accepted loss suggests. It must bring back the lost samples, and no deleted ones.
-    pub fn fill_gaps(&mut self, request: api::RestoreBackup) {
+    /// Runs the restore that an accepted loss suggests. It must bring back the lost samples since `from`, and no
+    /// deleted ones. Older backfills need a restore without `--start`, as `docs/operate/losses.md` says.
+    pub fn fill_gaps(&mut self, request: api::RestoreBackup, from: i64) {
         let saved =
             self.backups.saved.iter().find(|saved| Some(&saved.name) == request.backup.as_ref()).cloned();
         let started = self.insist(async move |server, id| server.backups.restore(id, &request));
@@ -315,9 +316,10 @@ impl Driver {
         for (ns, mut lost) in saved.namespaces {
             let model = self.model(&ns);
             lost.revise(|key, _| {
-                model.samples.get(&key).is_some_and(
+                let was_saved = model.samples.get(&key).is_some_and(
                     |sample| matches!(&sample.fate, Fate::Lost(promise) if promise.since < saved.began),
-                )
+                );
+                was_saved && key.1 >= from
             });
             model.restore(&lost, now);
         }

@@ -156,7 +156,7 @@ impl Driver {
             }
         }
         if let Some(request) = plan.restore.filter(|_| restores) {
-            self.fill_gaps(request);
+            self.fill_gaps(request, from);
         }
     }
 
