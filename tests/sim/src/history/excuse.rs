@@ -38,6 +38,7 @@ excuses! {
     OwnSeries: "use/rules.md" "Each namespace has its own rules, which read and write only its series, under its limits.",
     StandbyInMemory: "use/pairs.md" "Those samples wait for their comparison in memory",
     UnlabeledSender: "use/pairs.md" "A series without the replica label, or with none of the group labels, is stored unchanged.",
+    YoungBacklog: "use/pairs.md" "series that had fewer than three samples get those of both replicas for the time of the backlog",
     DoubtedClock: "operate/clocks.md" "No sample is refused, hidden or removed because of its age.",
     WrongClock: "design/guarantees.md" "hides samples until it is corrected",
     SilentNode: "operate/retention.md" "A preview warns of each node that does not answer, and does not count its samples.",

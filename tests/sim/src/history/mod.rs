@@ -12,6 +12,7 @@ mod backups;
 mod calm;
 mod driver;
 mod excuse;
+mod failovers;
 mod faults;
 mod generate;
 mod namespaces;

@@ -3,6 +3,7 @@
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
 use super::excuse::Excuse;
+use super::failovers::Failovers;
 use super::reference::{HOUR, Key, MINUTE, Namespace, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::{GRACE_MS, Server};
@@ -43,7 +44,7 @@ pub(super) struct Tenant {
     retentions: BTreeMap<i64, i64>,
     /// The last time at which `keep_raw` changed.
     pub keep_raw_since: i64,
-    elected: Option<String>,
+    pub failovers: Failovers,
 }
 
 impl Tenant {
@@ -95,9 +96,7 @@ impl Driver {
         let now = self.now();
         let is_restoring = matches!(self.step, Some(Step::Restore { .. }));
         for ns in [self.existing(), self.tenants.keys().cloned().collect()].concat() {
-            let elected = self.view.details.of(&ns).elections.values().next().map(|one| one.replica.clone());
-            let former = std::mem::replace(&mut self.tenant(&ns).elected, elected.clone());
-            self.count_if(former.zip(elected).is_some_and(|(a, b)| a != b), Effect::Failover);
+            self.follow_election(&ns);
             let old = self.model(&ns).settings.last().cloned();
             let new = settings_in(&self.view, &ns);
             if old == new {

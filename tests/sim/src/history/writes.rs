@@ -203,6 +203,12 @@ impl Driver {
         self.expect_or(rejected.by_series_limit == 0, limit, Problem::ValidSampleRejected, message);
         self.count_if(rejected.all > 0, Effect::Rejection);
         self.count_if(rejected.all < rows.len(), Effect::Write);
+        if let Some((((sent, oldest), _), ((_, newest), _))) = rows.first().zip(rows.last())
+            && let Some((replica, series)) = sent.replica.zip(settings.route(*sent))
+        {
+            self.follow_backlog(ns, replica, (series, *oldest), *newest, *began);
+        }
+
         let is_calm = self.is_calm_for(PAIR_RECOVERY);
         for &((sent, time), ref values) in rows {
             let route = settings.route(sent);

@@ -82,8 +82,11 @@ impl Namespace {
                 found.range((series, time - scrapes * interval)..=(series, time + scrapes * interval))
             };
             // A failover may add one sample.
-            let of_pair =
-                || near(2).filter(|(key, _)| before.promise(**key).is_some_and(Promise::is_of_pair)).count();
+            let is_exclusive = |key: Key| {
+                before.promise(key).is_some_and(Promise::is_of_pair)
+                    && !before.overlaps.iter().any(|times| times.contains(&key.1))
+            };
+            let of_pair = || near(2).filter(|(key, _)| is_exclusive(**key)).count();
             if is_of_pair && series.metric == "up" && of_pair() > 6 {
                 findings.push(Finding {
                     problem: Problem::PairStoresTwice,

@@ -17,6 +17,8 @@ pub struct Namespace {
     pub samples: BTreeMap<Key, Sample>,
     /// The time that the preview of the last change has named as lost.
     pub announced: Option<RangeInclusive<i64>>,
+    /// The times at which both replicas of a pair may be stored.
+    pub overlaps: Vec<RangeInclusive<i64>>,
 }
 
 #[derive(Clone, Debug)]
