@@ -1,6 +1,6 @@
 //! Finds the summaries of a backup that would replace other samples of the target. No I/O.
 
-use model::downsample::{Resolution, Summary};
+use model::downsample::{Resolution, Summary, coarsen};
 use model::{Samples, TimeRange};
 
 /// Returns whether `whole` appears to have all samples of `part`. Summaries cannot prove that.
@@ -21,15 +21,32 @@ fn includes(whole: &Summary, part: &Summary) -> bool {
 
 /// Removes from `saved` the summaries in `times` for which each side has samples that the other lacks. Returns whether
 /// there were any.
-pub(crate) fn remove(resolution: Resolution, times: TimeRange, saved: &mut Samples, own: &Samples) -> bool {
-    let [mut conflicts, own] = [&*saved, own].map(|rows| {
+///
+/// `own` has the rows of the resolution that is `shown` at those times. If that is coarser than `resolution`, the saved
+/// summaries have expired, but those that are shown would be made again from them.
+pub(crate) fn remove(
+    resolution: Resolution,
+    shown: Resolution,
+    times: TimeRange,
+    saved: &mut Samples,
+    own: &Samples,
+) -> bool {
+    let decode = |resolution: Resolution, rows: &Samples| {
         let mut summaries = Vec::new();
         resolution.decode(rows, times, &mut summaries);
         summaries
-    });
+    };
+    let own = decode(shown, own);
+    let mut conflicts = decode(resolution, saved);
+    if shown != resolution {
+        conflicts = coarsen(shown, &conflicts);
+    }
+
     conflicts.retain(|saved| {
-        let at = own.binary_search_by_key(&saved.end, |own| own.end);
-        at.is_ok_and(|at| !includes(saved, &own[at]) && !includes(&own[at], saved))
+        let Ok(at) = own.binary_search_by_key(&saved.end, |own| own.end) else { return false };
+        // Finer summaries may be a part of the interval whose rest is in another block. Fewer samples replace nothing.
+        let may_be_part = shown != resolution && saved.count < own[at].count;
+        !may_be_part && !includes(saved, &own[at]) && !includes(&own[at], saved)
     });
     conflicts
         .iter()

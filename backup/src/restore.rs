@@ -278,14 +278,22 @@ impl<'a> Writer<'a> {
         };
         let name = namespace::of(labels.as_bytes());
         let tiers = &self.target.namespaces[name].target.tiers;
-        for &(resolution, expired_until) in &tiers.resolutions {
-            let visible = TimeRange::new(expired_until + 1, tiers.horizon);
-            let times =
-                resolution.times(TimeRange::new(first, last)).map(|times| times.intersection(visible));
-            let Some(times) = times.filter(|times| times.min <= times.max) else { continue };
-            let own = (self.target.read)(labels, resolution.rows(times))?;
-            if !own.is_empty() && conflicts::remove(resolution, times, rows, &own) {
-                self.gaps.insert((name.to_owned(), Gap::Conflict));
+        for (at, &(resolution, _)) in tiers.resolutions.iter().enumerate() {
+            let Some(times) = resolution.times(TimeRange::new(first, last)) else { continue };
+
+            // Where a tier has expired, its summaries feed the next one.
+            let mut until = tiers.horizon;
+            for &(shown, expired_until) in &tiers.resolutions[at..] {
+                let times = shown.align(times).intersection(TimeRange::new(expired_until + 1, until));
+                until = until.min(expired_until);
+                if times.min > times.max {
+                    continue;
+                }
+
+                let own = (self.target.read)(labels, shown.rows(times))?;
+                if !own.is_empty() && conflicts::remove(resolution, shown, times, rows, &own) {
+                    self.gaps.insert((name.to_owned(), Gap::Conflict));
+                }
             }
         }
         Ok(())
