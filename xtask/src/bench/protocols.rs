@@ -43,7 +43,11 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             _ => &[RemoteWrite],
         };
         for &protocol in protocols {
-            let server = bench.start("protocols", system)?;
+            let mut server = bench.start("protocols", system)?;
+            // An older baseline has no Graphite listener.
+            if system == System::Sarsen {
+                server.restart_with(&format!("--graphite-listen=127.0.0.1:{}", server.graphite_port))?;
+            }
             let Load { fleet, first } = Load::until_now(hosts * HOST_SERIES, 1 + scrapes)?;
             let write = |scrapes: Range<u64>| -> Result<f64> {
                 for scrape in scrapes {

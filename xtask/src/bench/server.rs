@@ -237,9 +237,5 @@ fn add_flags(command: &mut Command, system: System, dir: &Path, ports: [u16; 3])
                 .args([format!("--storage.tsdb.path={data}"), format!("--web.listen-address={address}")])
         }
     };
-    // An older baseline has no Graphite listener.
-    if system == System::Sarsen {
-        command.args(["--graphite-listen", &graphite]);
-    }
     Ok(())
 }
