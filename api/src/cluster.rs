@@ -44,6 +44,52 @@ words! {
     }
 }
 
+words! {
+    /// Whether the other nodes could rebuild the copies of a loss.
+    Rebuild {
+        /// They have room for all copies.
+        Fits = "fits",
+        /// Fewer nodes would remain than a shard has copies.
+        TooFewNodes = "too_few_nodes",
+        /// They lack disk space, or room for active series.
+        NoRoom = "no_room",
+    }
+}
+
+words! {
+    /// A resource that limits the copies of a node.
+    Resource {
+        /// Disk space.
+        Disk = "disk",
+        /// Active series, by number or by memory.
+        Series = "series",
+    }
+}
+
+/// The losses that the cluster has room for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Headroom {
+    /// The worst prospect after the loss of a node.
+    pub node: Rebuild,
+    /// The worst prospect after the loss of a zone, if there are zones.
+    pub zone: Option<Rebuild>,
+    /// Explanation of both, with the number of nodes to add.
+    pub summary: String,
+}
+
+/// The used shares of a node's limits, from 0 to 1. Absent if they are unknown.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Fullness {
+    /// Share of the disk without its reserve.
+    pub disk: Option<f64>,
+    /// Share of the series limit, by number or by memory.
+    pub series: Option<f64>,
+}
+
 /// The response of `GET /api/v1/status/cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -59,6 +105,8 @@ pub struct ClusterStatus {
     /// Weaknesses in the shape of the cluster, such as unequal zones, each with its fix.
     #[serde(default)]
     pub advice: Vec<String>,
+    /// Older nodes omit it.
+    pub headroom: Option<Headroom>,
     /// Cluster id.
     pub cluster: String,
     /// Id of the responding node.
@@ -211,6 +259,9 @@ pub struct Member {
     pub damaged: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
+    pub fullness: Fullness,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<crate::SnapshotTotals>,
 }
 
 /// Number of a node's shard copies in each state.

@@ -20,6 +20,38 @@ pub struct PurgeRequest {
     pub cluster: bool,
 }
 
+/// The snapshots in a node's data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SnapshotTotals {
+    pub count: u64,
+    /// Disk space that deleting all of them would free.
+    pub own_bytes: u64,
+}
+
+/// The response of `GET /api/v1/admin/tsdb/snapshots`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Snapshots {
+    #[serde(flatten)]
+    pub totals: SnapshotTotals,
+    pub snapshots: Vec<KeptSnapshot>,
+}
+
+/// A snapshot in a node's data directory.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeptSnapshot {
+    pub name: String,
+    /// Size of all its files.
+    pub bytes: u64,
+    /// Disk space that deleting this snapshot alone would free.
+    pub own_bytes: u64,
+    /// Whether it is neither being taken, nor left over from an interruption.
+    pub complete: bool,
+}
+
 /// The response of `POST /api/v1/admin/purge`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

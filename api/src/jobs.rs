@@ -172,9 +172,23 @@ pub struct Plan {
     pub shortfall: Option<String>,
     /// Id of the node that loses its copies, if any.
     pub leaving: Option<String>,
+    /// The fullest node afterwards, if the nodes have reported their use.
+    pub fullest: Option<Fullest>,
     /// Other consequences of the operation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+/// The most used resource of the fullest node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Fullest {
+    /// The node's id.
+    pub node: String,
+    pub resource: crate::Resource,
+    /// The used share of the limit, from 0 to 1.
+    pub share: f64,
 }
 
 /// One move of a plan.

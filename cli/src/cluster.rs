@@ -130,6 +130,12 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
     for (names, notice) in notices_elsewhere(cluster) {
         println!("{} on {names}: {}", notice.kind, notice.text);
     }
+    for (name, totals) in snapshots(cluster) {
+        println!("node {name} has {}; see `sarsen snapshots list`", crate::snapshot::totals(totals));
+    }
+    if let Some(headroom) = cluster.headroom.as_ref().filter(|_| cluster.nodes.len() > 1) {
+        println!("headroom: {}", headroom.summary);
+    }
     cluster.advice.iter().for_each(|advice| println!("advice: {advice}"));
     println!();
     let work = work(cluster);
@@ -144,6 +150,14 @@ fn notices_elsewhere(cluster: &ClusterStatus) -> Vec<(String, &api::Notice)> {
     let names = short_names(cluster);
     let elsewhere = cluster.notices.iter().filter(|notice| !notice.nodes.contains(&cluster.me));
     elsewhere.map(|notice| (shorten_ids(&notice.nodes.join(", "), &names), notice)).collect()
+}
+
+/// Returns the short name and the totals of each node that has snapshots.
+fn snapshots(cluster: &ClusterStatus) -> Vec<(String, api::SnapshotTotals)> {
+    let names = short_names(cluster);
+    let of =
+        |node: &api::Member| Some((names[&node.id].clone(), node.snapshots.filter(|all| all.count > 0)?));
+    cluster.nodes.iter().filter_map(of).collect()
 }
 
 /// Returns the short name and explanation of each node whose state has an explanation.
@@ -290,6 +304,7 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
             node.shards.to_string(),
             node.data_bytes.map_or("-".to_owned(), table::bytes),
             node.disk.as_ref().map_or("-".to_owned(), disk),
+            fullness(&node.fullness),
             roles.join(", "),
         ]
     };
@@ -298,7 +313,7 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
     nodes.sort_by_key(|node| (&node.zone, &node.address));
     let rows: Vec<Vec<String>> = nodes.into_iter().map(row).collect();
     Ok(table::print(
-        &["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DATA", "DISK FREE", "ROLE"],
+        &["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DATA", "DISK FREE", "FULL", "ROLE"],
         &rows,
     )?)
 }
@@ -310,6 +325,13 @@ fn state(node: &api::Member) -> String {
         None if node.empty => "empty".to_owned(),
         None => node.state.clone(),
     }
+}
+
+/// Formats the share of the resource that is nearest to its limit.
+fn fullness(&api::Fullness { disk, series }: &api::Fullness) -> String {
+    let shares = [disk.zip(Some("disk")), series.zip(Some("series"))];
+    let nearest = shares.into_iter().flatten().max_by(|a, b| a.0.total_cmp(&b.0));
+    nearest.map_or("-".to_owned(), |(share, resource)| format!("{:.0}% {resource}", 100.0 * share))
 }
 
 fn disk(disk: &api::Disk) -> String {

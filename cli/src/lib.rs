@@ -84,6 +84,9 @@ pub enum Command {
         #[command(flatten)]
         remote: Remote,
     },
+    /// List or delete the snapshots in a node's data directory.
+    #[command(subcommand)]
+    Snapshots(snapshot::Command),
     /// Delete the stored samples of matching series from all nodes. Later writes are not affected. Requires http_delete_series on the node.
     Delete {
         /// Selectors, such as 'up{job="node"}'
@@ -118,6 +121,7 @@ pub fn run(command: Command, services: &import::Services) -> anyhow::Result<Exit
         Command::Ns(command) => ns::run(command),
         Command::Backup(command) => backup::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
+        Command::Snapshots(command) => snapshot::manage(command),
         Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {
             deletion::run(&selectors, &between, &namespace, (dry_run, yes), &remote)
         }

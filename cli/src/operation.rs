@@ -95,6 +95,13 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
             table::counted(plan.fewest_live_copies as u64, "live copy", "live copies")
         ),
     );
+    if let Some(api::Fullest { node, resource, share }) = &plan.fullest {
+        let limit = if *resource == api::Resource::Series { "series limit" } else { resource.word() };
+        line(
+            "fullest",
+            &format!("node {} would use {:.0}% of its {limit}", shorten_ids(node, names), 100.0 * share),
+        );
+    }
     if plan.other_moves > 0 {
         line(
             "besides",

@@ -1,4 +1,4 @@
-//! `sarsen snapshot`.
+//! `sarsen snapshot` and `sarsen snapshots …`.
 
 use crate::args::Remote;
 use crate::output::{Output, print_json, read};
@@ -9,6 +9,78 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 const SNAPSHOT: &str = "/api/v1/admin/tsdb/snapshot";
+const SNAPSHOTS: &str = "/api/v1/admin/tsdb/snapshots";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// List a node's snapshots, and the disk space that only they hold.
+    List(Remote),
+    /// Delete snapshots of a node for good.
+    Delete {
+        /// Names, as `sarsen snapshots list` shows them
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+pub fn manage(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::List(remote) => list(&remote),
+        Command::Delete { names, remote } => delete(&names, &remote),
+    }
+}
+
+/// Describes the totals of a node's snapshots.
+pub fn totals(api::SnapshotTotals { count, own_bytes }: api::SnapshotTotals) -> String {
+    format!(
+        "{}, with {} that nothing else uses",
+        table::counted(count, "snapshot", "snapshots"),
+        table::bytes(own_bytes)
+    )
+}
+
+fn list(remote: &Remote) -> anyhow::Result<()> {
+    let listed = http::get(&remote.url, SNAPSHOTS, &[])?;
+    if remote.output == Output::Json {
+        return print_json(&listed);
+    }
+
+    let listed: api::Snapshots = read(&listed)?;
+    let row = |one: &api::KeptSnapshot| {
+        let state = if one.complete { "complete" } else { "incomplete" };
+        vec![one.name.clone(), state.to_owned(), table::bytes(one.bytes), table::bytes(one.own_bytes)]
+    };
+    if !listed.snapshots.is_empty() {
+        table::print(&["NAME", "STATE", "SIZE", "FREES"], &Vec::from_iter(listed.snapshots.iter().map(row)))?;
+    }
+    println!("{}", totals(listed.totals));
+    Ok(())
+}
+
+fn delete(names: &[String], remote: &Remote) -> anyhow::Result<()> {
+    // A typo in one name must not leave the work half done.
+    let listed: api::Snapshots = read(&http::get(&remote.url, SNAPSHOTS, &[])?)?;
+    if let Some(name) = names.iter().find(|name| listed.snapshots.iter().all(|one| one.name != **name)) {
+        bail!(
+            "{} has no snapshot {name:?}, so nothing was deleted; `sarsen snapshots list` shows the names",
+            remote.url
+        );
+    }
+
+    let mut all = Vec::new();
+    for snapshot in listed.snapshots.iter().filter(|one| names.contains(&one.name)) {
+        let path = format!("{SNAPSHOTS}/{}", http::encode(&snapshot.name));
+        let deleted = http::send("DELETE", &remote.url, &path, &[], None)?;
+        if remote.output == Output::Table {
+            let api::KeptSnapshot { name, own_bytes, .. } = read(&deleted)?;
+            println!("deleted {name}, which freed {}", table::bytes(own_bytes));
+        }
+        all.push(deleted);
+    }
+    if remote.output == Output::Json { print_json(&all.into()) } else { Ok(()) }
+}
 
 /// Asks a node to take a snapshot, and moves it to the directory `to` if given.
 pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {

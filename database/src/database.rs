@@ -23,7 +23,7 @@ pub struct Database {
     pub namespaces: Namespaces,
     pub deletions: Deletions,
     pub cluster: Arc<Cluster>,
-    pub local: LocalNode,
+    pub local: Arc<LocalNode>,
 }
 
 impl Database {
@@ -46,7 +46,7 @@ impl Database {
             },
             deletions: Deletions { env: env.clone(), catalog: catalog.clone(), queries: queries.clone() },
             cluster: Cluster::new(env.clone()),
-            local: LocalNode { env: env.clone(), unclaimed: Default::default() },
+            local: Arc::new(LocalNode { env: env.clone(), unclaimed: Default::default() }),
             env,
             catalog,
             queries,
@@ -66,7 +66,7 @@ impl Database {
 
     /// Applies the namespaces' settings to the engine, and starts the loops. Awaiting the result stops them.
     pub fn start_loops(&self) -> impl Future<Output = ()> + use<> {
-        let Database { env, catalog, writes, retention, usage, cluster, .. } = self;
+        let Database { env, catalog, writes, retention, usage, cluster, local, .. } = self;
         catalog.apply_to_engine();
         retention.apply_size_limit();
         let loops = [
@@ -82,6 +82,7 @@ impl Database {
             env.supervised("load", usage, Usage::follow_load),
             env.supervised("usage", usage, Usage::maintain),
             env.supervised("history", cluster, Cluster::record_history),
+            env.supervised("snapshots", local, LocalNode::watch_snapshots),
         ];
         let tasks = loops.map(|work| env.task(work));
         let usage = usage.clone();

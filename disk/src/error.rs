@@ -69,6 +69,11 @@ impl Error {
         matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
+    /// Returns whether an operation on a file has met a directory.
+    pub fn is_directory(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::IsADirectory)
+    }
+
     /// Returns whether too many files are open. The condition is temporary and does not indicate damage to the file.
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Error::Io { source, .. } if matches!(source.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))

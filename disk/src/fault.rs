@@ -131,6 +131,7 @@ struct State {
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
     bytes_read: u64,
+    space: Option<Space>,
     rng: Rng,
 }
 
@@ -152,6 +153,7 @@ impl<V: Vfs> FaultVfs<V> {
             calls: HashMap::default(),
             injected: 0,
             bytes_read: 0,
+            space: None,
             rng: Rng(seed),
         };
         let plan = Plan { state: Mutex::new(state), after_failed_sync, observer: Mutex::new(None) };
@@ -171,6 +173,11 @@ impl<V: Vfs> FaultVfs<V> {
     /// Removes all rules.
     pub fn clear(&self) {
         self.plan.state.lock().rules.clear();
+    }
+
+    /// Makes the file system report `space`. That fails no write.
+    pub fn report_space(&self, space: Space) {
+        self.plan.state.lock().space = Some(space);
     }
 
     /// Returns the number of faults injected so far.
@@ -221,7 +228,7 @@ impl Plan {
         }
 
         let mut state = self.state.lock();
-        let State { rules, calls, injected, bytes_read, rng } = &mut *state;
+        let State { rules, calls, injected, bytes_read, rng, .. } = &mut *state;
         if operation == Operation::Read {
             *bytes_read += bytes.end - bytes.start;
         }
@@ -330,7 +337,8 @@ impl<V: Vfs> Vfs for FaultVfs<V> {
     }
 
     fn space(&self, path: &Path) -> Result<Space> {
-        self.inner.space(path)
+        let space = self.plan.state.lock().space;
+        space.map_or_else(|| self.inner.space(path), Ok)
     }
 
     fn lock(&self, path: &Path) -> Result<Option<Box<dyn Send + Sync>>> {

@@ -52,7 +52,9 @@ pub use lane::Lane;
 pub use matcher::{MatchOp, Matcher};
 // The traits of this crate take these.
 pub use metadata::{Metadata, MetricType};
-pub use replica::{Arrival, BlockPage, Damage, Forgotten, Recovery, Replica};
+pub use replica::{
+    Arrival, BlockPage, Damage, Forgotten, Holding, Occupancy, Recovery, Replica, SeriesLoad, SnapshotTotals,
+};
 pub use resources::memory::{Account, Denied, Ledger, Pressure, Reservation, Share};
 pub use sealed::{BLOCK_PAGE, Import, SealedBlock, SealedBlocks};
 pub use shards::ShardSet;

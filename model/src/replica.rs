@@ -105,6 +105,12 @@ pub trait Replica: Sink + Source {
     /// Returns whether the replica currently rejects all new series, or those of a fast growing metric.
     fn is_at_series_limit(&self) -> bool;
 
+    /// Returns the limit and the number of the active series. Never waits for the disk.
+    fn occupancy(&self) -> Occupancy;
+
+    /// Sets the node's part in a shard, which is [`Holding::Held`] at first. Takes no lock.
+    fn set_holding(&self, shard: Shard, holding: Holding);
+
     /// Clears the damage record `number`, and deletes its quarantined file. Call this once its range has been durably
     /// refetched from enough undamaged replicas, or an administrator has accepted the loss.
     fn mark_repaired(&self, number: u64) -> Result<(), Error>;
@@ -131,6 +137,40 @@ pub struct Arrival {
 impl Arrival {
     /// Maximum length of [`Replica::arrivals`].
     pub const LISTED_MAX: usize = 64;
+}
+
+/// A node's part in a shard, which decides how the shard's series count towards the node's limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    Held,
+    /// The shard is being copied to the node. Its series count, but not as growth, because the cluster already has them.
+    Arriving,
+    /// Other nodes serve the shard. Its series do not count.
+    Left,
+}
+
+/// A number of active series, and their memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SeriesLoad {
+    pub count: u64,
+    pub bytes: u64,
+}
+
+/// The snapshots in a data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotTotals {
+    pub count: u64,
+    /// Disk space that only the snapshots hold.
+    pub bytes: u64,
+}
+
+/// The things that take a replica's room, apart from its samples.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Occupancy {
+    pub limit: SeriesLoad,
+    /// The shards that have active series.
+    pub shards: Vec<(Shard, SeriesLoad)>,
+    pub snapshots: SnapshotTotals,
 }
 
 /// The amount of data that [`Replica::forget`] dropped.

@@ -52,6 +52,7 @@ bugs! {
     RemoveAnyway,
     StayAfterRemoval,
     IgnoreDomains,
+    IgnoreSeriesRoom,
     SkipOperationEpoch,
     BeginTwice,
     KeepOutdone,

@@ -70,6 +70,10 @@ impl Directory {
         self.path.join(CATALOGS_FOLDER)
     }
 
+    pub fn snapshots(&self) -> PathBuf {
+        self.path.join("snapshots")
+    }
+
     /// Returns the folder with an empty file for each shard that a snapshot covers.
     pub fn covered(&self) -> PathBuf {
         self.path.join(BLOCKS_FOLDER).join("covered")

@@ -12,7 +12,7 @@ use crate::block::catalog::{Catalog, Group};
 use crate::engine::{Additions, Counted, Digests, Summarized};
 use crate::head::{Head, Leftover};
 use disk::log::{Log, Position};
-use model::{Lane, TimeRange};
+use model::{Holding, Lane, TimeRange};
 use parking_lot::{Mutex, MutexGuard};
 use std::convert::Infallible;
 use std::ops::{Deref, Range};
@@ -30,6 +30,8 @@ pub(crate) fn steps(slots: Range<u32>, len: u32) -> impl Iterator<Item = Range<u
 pub(crate) struct ShardStore {
     pub number: model::Shard,
     pub state: Mutex<State>,
+    /// Separate from the state, because it is set while a view is accepted. No other lock is taken while it is held.
+    pub holding: Mutex<Holding>,
 }
 
 impl ShardStore {

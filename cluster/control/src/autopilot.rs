@@ -2,13 +2,14 @@
 
 use super::controller::Controller;
 use super::event::Effect;
-use super::jobs::CachedPlan;
 use super::loss::{self, Brake, Sickness, Verdict};
 use super::proposal::{Owner, Waiting};
 use crate::event::{HEARTBEAT_MS, PROPOSE_TIMEOUT_MS};
 use crate::raft::{self, Candidate, choose_voters};
 use cluster_core::health::Problem;
-use cluster_core::placement::{Change, Move, NodeId, NodeState, Phase, Placement, Replica, ReplicaState};
+use cluster_core::placement::{
+    Change, Move, NodeId, NodeState, Phase, Placement, Plan, Replica, ReplicaState,
+};
 use cluster_core::quorum::{blocking, is_available};
 use cluster_core::state::{Command, Node, State};
 use cluster_core::view::{Health, View};
@@ -236,7 +237,7 @@ impl Controller {
                 false => self.next_step(placement, shard),
             });
         }
-        self.begin_moves(state, &ahead, &mut changes);
+        self.begin_moves(state, plan, &mut changes);
         let from_epoch = placement.epoch();
         (!changes.is_empty()).then_some(Command::MoveShards { from_epoch, changes })
     }
@@ -307,8 +308,7 @@ impl Controller {
     }
 
     /// Appends the moves that can start now to `changes`, most urgent first.
-    fn begin_moves(&self, state: &State, ahead: &CachedPlan, changes: &mut Vec<Change>) {
-        let CachedPlan { plan, full, .. } = ahead;
+    fn begin_moves(&self, state: &State, plan: &Plan, changes: &mut Vec<Change>) {
         let placement = state.placement();
         let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
         for replicas in placement.moving().map(|shard| placement.replicas(shard)) {
@@ -329,7 +329,7 @@ impl Controller {
             let holders = placement.replicas(shard).iter().map(|replica| replica.node);
             // A move that only drops a replica needs the remaining replicas to be healthy, since they must catch up.
             let there = match to {
-                Some(to) => is_healthy(to) && !full.contains(&to),
+                Some(to) => is_healthy(to) && !self.awaits_disk_size(to),
                 None => self.are_ready(holders.filter(|node| Some(*node) != from).collect(), is_healthy),
             };
             if free && room && there && !self.is_paused(step) {
@@ -337,6 +337,11 @@ impl Controller {
                 changes.push(Change::Begin { shard, from, to });
             }
         }
+    }
+
+    /// Returns whether a probe has shown that a node's data is open, and the heartbeat with its disk is yet to come.
+    fn awaits_disk_size(&self, node: NodeId) -> bool {
+        self.detector.occupancy(node).is_some() && self.reported(node).disk_total == 0
     }
 
     /// Returns whether a node is up, is caught up with the log, and is running as its registered process.

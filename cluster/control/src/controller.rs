@@ -105,7 +105,10 @@ impl Machine for Controller {
             Event::Leave => self.status.leave(),
             Event::Seen(node) => self.detector.seen(self.now_ms, node),
             Event::Unwelcome(why) => self.stop(why),
-            Event::Probed { node, evidence } => {
+            Event::Probed { node, evidence, occupancy } => {
+                if let Some(occupancy) = occupancy {
+                    self.detector.measured(node, occupancy);
+                }
                 if self.detector.probed(node, evidence) {
                     self.publisher.invalidate();
                 }

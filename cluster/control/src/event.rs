@@ -125,7 +125,7 @@ pub enum Event {
     /// A response or message has just arrived from a peer.
     Seen(NodeId),
     /// A probe of a node, which may be this one, has completed.
-    Probed { node: NodeId, evidence: Evidence },
+    Probed { node: NodeId, evidence: Evidence, occupancy: Option<model::Occupancy> },
     /// The connection to a peer broke or could not be established.
     Lost(NodeId),
     /// A peer reported a higher start count than the registered one.

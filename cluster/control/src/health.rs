@@ -7,7 +7,7 @@ use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::view::Health;
-use model::Shard;
+use model::{Occupancy, Shard};
 use planted::plant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -117,6 +117,8 @@ struct Liveness {
     heard_at: Option<u64>,
     /// The result of the last probe over the current connection.
     evidence: Option<Evidence>,
+    /// The last reported occupancy. It outlasts a restart of the node, so that the plan does not change meanwhile.
+    occupancy: Option<Occupancy>,
     /// The last two round trips of pings, in milliseconds.
     round_trips_ms: [Option<u64>; 2],
     /// The round trips of the periodic pings over the current connection, newest first.
@@ -138,6 +140,7 @@ static NO_SIGNS: Liveness = Liveness {
     seen: None,
     heard_at: None,
     evidence: None,
+    occupancy: None,
     round_trips_ms: [None; 2],
     measurements: VecDeque::new(),
     claim: None,
@@ -278,6 +281,14 @@ impl FailureDetector {
 
     pub fn evidence(&self, node: NodeId) -> Option<&Evidence> {
         self.of(node).evidence.as_ref()
+    }
+
+    pub fn measured(&mut self, node: NodeId, occupancy: Occupancy) {
+        self.of_mut(node).occupancy = Some(occupancy);
+    }
+
+    pub fn occupancy(&self, node: NodeId) -> Option<&Occupancy> {
+        self.of(node).occupancy.as_ref()
     }
 
     /// Records that the process `boot` claims to be `node`, and returns the time of its first claim.

@@ -116,6 +116,7 @@ impl Controller {
         if self.now_ms >= self.status.next_beat_ms {
             self.status.next_beat_ms = self.now_ms + HEARTBEAT_MS;
             self.send_beat();
+            self.update_room();
         }
     }
 

@@ -4,10 +4,12 @@
 //! rates have to be measured again.
 
 use super::controller::Controller;
+use super::event::NodeReport;
 use cluster_core::health::Problem;
 use cluster_core::jobs::{self, Filling, Job, Kind, Outlook, Pace, Progress, Stage, Step};
-use cluster_core::placement::{Move, NodeId, NodeState, Plan, plan};
+use cluster_core::placement::{Move, NodeId, NodeState, Plan, Shortage, plan};
 use cluster_core::state::{Command, Constraints, State};
+use cluster_core::usage::{Measured, Usage};
 use cluster_core::view::{Health, Peer};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +23,9 @@ pub(super) struct CachedPlan {
     /// Cache key: the applied index, the condition of the nodes, and those that were sick for the grace period.
     at: (u64, Constraints, Vec<NodeId>),
     pub plan: Plan,
-    /// The destinations that have no room.
-    pub full: BTreeSet<NodeId>,
+    /// The new replicas that have no room.
+    blocked: BTreeSet<(Shard, NodeId)>,
+    shortage: Option<Shortage>,
     /// The nodes that were sick for the grace period, and whose replicas the others can take.
     pub can_be_emptied: Vec<NodeId>,
     /// Message for the user if there are too few nodes for the replication factor.
@@ -44,30 +47,27 @@ pub(super) struct ProgressTracker {
 }
 
 impl Controller {
+    /// Returns how full the nodes are.
+    pub fn usage(&self) -> Usage {
+        let Some(view) = self.view() else { return Usage::default() };
+        let under_way = self.copies();
+        Usage::new(view, |node| {
+            let NodeReport { disk_free, disk_total, data_bytes, .. } = self.reported(node);
+            let received = under_way.values().filter(|copy| copy.node == node).map(|copy| copy.bytes_done);
+            let occupancy = self.detector.occupancy(node);
+            Measured { disk_free, disk_total, data_bytes, received_bytes: received.sum(), occupancy }
+        })
+    }
+
     /// Returns the condition of the nodes, as far as it matters to placement.
     pub fn constraints(&self) -> Constraints {
         let Some((state, view)) = self.state.as_ref().zip(self.view()) else { return Constraints::default() };
-        let sizes = jobs::sizes(state.placement(), |node| self.reported(node).data_bytes);
-        let copy_bytes = sizes.into_iter().max().unwrap_or(0);
-        let under_way = self.copies();
-        let room = |(&id, peer): (&NodeId, &Peer)| {
-            if peer.has(Problem::ReadOnly) {
-                return Some((id, 0));
-            }
-            let report = Some(self.reported(id)).filter(|report| report.disk_total > 0)?;
-            let received: u64 =
-                under_way.values().filter(|copy| copy.node == id).map(|copy| copy.bytes_done).sum();
-            let bytes = report.disk_free.saturating_add(received).saturating_sub(peer.reserve_bytes);
-            // Merging needs the space of one more copy.
-            let copies = bytes.checked_div(copy_bytes)?.saturating_sub(1);
-            (copies < u64::from(view.shards())).then_some((id, copies))
-        };
         let is_readable =
             |peer: &Peer| peer.state == NodeState::Lost && !peer.problems().any(Problem::blocks_reads);
         Constraints {
             away: state.nodes().keys().copied().filter(|id| self.is_down(*id)).collect(),
             readable: view.nodes.iter().filter(|(_, peer)| is_readable(peer)).map(|(id, _)| *id).collect(),
-            room: view.nodes.iter().filter_map(room).collect(),
+            room: self.usage().room(),
         }
     }
 
@@ -88,7 +88,8 @@ impl Controller {
                 .filter(|node| state.can_empty(*node, constraints))
                 .collect(),
             shortfall: target.shortfall(),
-            full: target.full,
+            blocked: target.blocked,
+            shortage: target.shortage,
             at,
         });
         self.tracker.ahead = Some(ahead.clone());
@@ -233,19 +234,24 @@ impl Controller {
 
     /// Returns messages that explain why moves are blocked.
     fn blockers(&self, state: &State, ahead: &CachedPlan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
-        let CachedPlan { plan, full, .. } = ahead;
+        let CachedPlan { plan, blocked, shortage, .. } = ahead;
         let mut to: BTreeMap<NodeId, Vec<Shard>> = BTreeMap::new();
+        let mut lacks_room = false;
         for step in plan.moves.iter().filter(|step| owns(step)) {
-            if let Some(node) = step.to {
-                to.entry(node).or_default().push(step.shard);
+            match step.to {
+                Some(node) if blocked.contains(&(step.shard, node)) => lacks_room = true,
+                Some(node) => to.entry(node).or_default().push(step.shard),
+                None => {}
             }
         }
-        let mut waits = Vec::new();
+
+        let shortage = shortage.iter().filter(|_| lacks_room);
+        let mut waits =
+            Vec::from_iter(shortage.map(|shortage| jobs::cut(format!("the cluster has {shortage}"))));
         for (id, shards) in to {
             let Some(node) = state.nodes().get(&id) else { continue };
             let how = match (self.detector.health(self.now_ms, id, true), self.hindrance(id)) {
                 _ if self.is_down(id) => "is down: start it again, or replace it",
-                _ if full.contains(&id) => "has no room: free or add disk space, or add a node",
                 (_, Some(problem)) => problem.predicates().0,
                 _ if self.is_healthy(id, node) => continue,
                 (Health::Suspect, _) => "has not answered for a moment",

@@ -3,8 +3,9 @@
 use super::controller::Controller;
 use super::event::{Effect, NodeReport};
 use super::health::HealthEntry;
+use cluster_core::headroom::Headroom;
 use cluster_core::health::{self, Observation, Problem};
-use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::placement::{NodeId, NodeState, Room};
 use cluster_core::probe::Report;
 use cluster_core::state::{Gone, Node, Profile, State, Table};
 use cluster_core::view::{Departed, Health, Peer, View};
@@ -23,6 +24,10 @@ pub(super) struct Publisher {
     /// Applied index of `view`.
     shown: u64,
     progress: String,
+    /// The measured room, as of the last heartbeat.
+    room: Room,
+    /// The applied index and the room from which the view's headroom was computed.
+    forecast_at: (u64, Room),
 }
 
 impl Publisher {
@@ -46,6 +51,15 @@ impl Controller {
         if self.publisher.progress != text {
             self.publisher.progress.clone_from(&text);
             self.out.push(Effect::Progress(text));
+        }
+    }
+
+    /// Makes the next view follow the measured room.
+    pub(super) fn update_room(&mut self) {
+        let room = self.usage().room();
+        if room != self.publisher.room {
+            self.publisher.room = room;
+            self.publisher.invalidate();
         }
     }
 
@@ -80,7 +94,7 @@ impl Controller {
         {
             return;
         }
-        let view = View {
+        let mut view = View {
             cluster: state.cluster().id,
             key: state.cluster().key(),
             me: self.file.node,
@@ -102,7 +116,14 @@ impl Controller {
             },
             autopilot_paused: state.settings().autopilot_paused,
             lease: state.settings().lease.as_ref().map(|lease| (lease.holder.clone(), lease.ttl_ms)),
+            headroom: self.view().map(|view| view.headroom.clone()).unwrap_or_default(),
         };
+        // A forecast visits all pairs of nodes and shards, so a change of health does not repeat it.
+        let forecast_at = (state.applied(), self.publisher.room.clone());
+        if self.publisher.forecast_at != forecast_at {
+            view.headroom = Headroom::new(&view, &self.publisher.room);
+            self.publisher.forecast_at = forecast_at;
+        }
         (self.publisher.is_current, self.publisher.shown) = (true, state.applied());
         if self.publisher.view.as_deref() != Some(&view) {
             plant!(ForgetEpoch, let epoch = self.file.epoch);

@@ -29,7 +29,7 @@ pub fn advice(view: &View, shard_series: u64) -> Vec<String> {
 type Zones = BTreeMap<String, BTreeMap<NodeId, u32>>;
 
 /// Groups the nodes at the widest level at which their domains differ. Empty if there is no such level.
-fn zones(holders: &BTreeMap<NodeId, &Peer>) -> Zones {
+pub(crate) fn zones(holders: &BTreeMap<NodeId, &Peer>) -> Zones {
     let domains: Vec<&Domain> = holders.values().map(|peer| &peer.zone).collect();
     let level = domains.windows(2).map(|pair| pair[0].common_depth(pair[1])).min().unwrap_or(usize::MAX);
     let mut zones = Zones::new();

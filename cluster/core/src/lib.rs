@@ -8,6 +8,7 @@ pub mod duties;
 pub mod expiry;
 mod feature;
 pub mod gaps;
+pub mod headroom;
 pub mod health;
 pub mod jobs;
 pub mod loss;
@@ -25,6 +26,7 @@ pub mod safety;
 mod shares;
 pub mod state;
 pub mod stop;
+pub mod usage;
 pub mod view;
 pub mod wire;
 

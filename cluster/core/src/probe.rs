@@ -9,7 +9,7 @@ use crate::health::Problem;
 use crate::layout;
 use crate::placement::NodeId;
 use crate::wire::{Reader, Writer};
-use model::Timestamp;
+use model::{Occupancy, SeriesLoad, SnapshotTotals, Timestamp};
 use std::collections::BTreeSet;
 
 /// The problems that a node finds by itself, each with its flag bit.
@@ -66,6 +66,9 @@ pub struct Measurements {
 }
 
 layout! { struct Measurements { sync_ms, read_ms, reserve_bytes, laggard, hinted } }
+layout! { struct Occupancy { limit, shards, snapshots } }
+layout! { struct SeriesLoad { count, bytes } }
+layout! { struct SnapshotTotals { count, bytes } }
 
 /// The result of the latest probe of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +98,8 @@ pub struct Reply {
     pub report: Option<(u64, Report)>,
     /// Rate at which clients have sent samples to the node in the last minute.
     pub samples_per_s: Option<u64>,
+    /// `None` while the node opens its data.
+    pub occupancy: Option<Occupancy>,
 }
 
 impl Reply {
@@ -117,6 +122,7 @@ impl Reply {
         let Some(rate) = self.samples_per_s else { return out.0 };
         out.varint(rate);
         out.bytes(report.copy_failure.as_deref().unwrap_or_default().as_bytes());
+        self.occupancy.iter().for_each(|occupancy| out.put(occupancy));
         out.0
     }
 
@@ -130,7 +136,13 @@ impl Reply {
             samples_per_s = reader.varint().ok();
             report.copy_failure = samples_per_s.and(reader.string().ok()).filter(|why| !why.is_empty());
         }
-        Reply { clock: Some((Timestamp(time.cast_signed()), confirmed == 1)), report, samples_per_s }
+        let occupancy = samples_per_s.and(reader.get().ok());
+        Reply {
+            clock: Some((Timestamp(time.cast_signed()), confirmed == 1)),
+            report,
+            samples_per_s,
+            occupancy,
+        }
     }
 }
 
@@ -175,7 +187,12 @@ mod tests {
                 unreachable: [NodeId(7), NodeId(u128::MAX)].into(),
                 measurements: measurements.clone(),
             };
-            let reply = Reply { clock, report: Some((300, report)), samples_per_s: Some(9) };
+            let occupancy = Some(Occupancy {
+                limit: SeriesLoad { count: 10_000, bytes: 1 << 30 },
+                shards: vec![(model::Shard(3), SeriesLoad { count: 5, bytes: 900 })],
+                snapshots: SnapshotTotals { count: 2, bytes: 7 },
+            });
+            let reply = Reply { clock, report: Some((300, report)), samples_per_s: Some(9), occupancy };
             let bytes = reply.encode();
             assert_eq!(Reply::decode(&bytes), reply);
             assert_eq!(Reply::decode(&[&bytes[..], b"later"].concat()), reply);
@@ -185,6 +202,6 @@ mod tests {
         assert_eq!(Reply::decode(&older), Reply { clock, ..Reply::default() });
         older.extend([7, 16, 0]);
         let report = Report { problems: [Problem::ReadOnly].into(), ..Report::default() };
-        assert_eq!(Reply::decode(&older), Reply { clock, report: Some((7, report)), samples_per_s: None });
+        assert_eq!(Reply::decode(&older), Reply { clock, report: Some((7, report)), ..Reply::default() });
     }
 }

@@ -69,13 +69,16 @@ pub fn is_empty(view: &View, id: NodeId) -> bool {
         && !view.placement.is_held_by(id)
 }
 
-/// Returns the way out if there are too few nodes to rebuild the replicas of a lost one.
+/// Returns the way out if the other nodes are too few or too full to rebuild the replicas of a lost one.
 pub fn lack_of_nodes(view: &View) -> Option<String> {
     let holders = view.nodes.values().filter(|peer| peer.state.has_share()).count();
-    (holders < usize::from(view.replication_factor)).then(|| {
+    if holders < usize::from(view.replication_factor) {
         let address = view.address_of(view.me);
-        format!("no other node can take its copies: add one with `sarsen server --join {address}`")
-    })
+        return Some(format!(
+            "no other node can take its copies: add one with `sarsen server --join {address}`"
+        ));
+    }
+    view.headroom.shortage.as_ref().map(|shortage| format!("the other nodes have {shortage}"))
 }
 
 /// Returns an explanation for the user if a node needs attention.
@@ -335,6 +338,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
             ));
         }
         let why = match (away, moving) {
+            (None, 0) if let Some(shortage) = &view.headroom.shortage => format!("the nodes have {shortage}"),
             (Some(away), _) if has_lost => format!("{away}; its copies are being rebuilt on other nodes"),
             (Some(away), _) => format!("{away}; when it is back, it gets what it missed"),
             _ if members < wanted => {

@@ -2,13 +2,14 @@
 
 use crate::details::Details;
 use crate::gaps::{Gap, Key, describe};
+use crate::headroom::Headroom;
 use crate::health::{Problem, Verdict};
 use crate::jobs::Job;
-use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
+use crate::placement::{Domain, Node, NodeId, NodeState, Phase, Placement, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
 use model::namespace::DEFAULT;
 use model::{Damage, TimeRange, Warning, namespace};
-use model::{Deletion, SeriesKey, Shard, ShardSet};
+use model::{Deletion, Holding, SeriesKey, Shard, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::LazyLock;
@@ -52,6 +53,8 @@ pub struct View {
     pub autopilot_paused: bool,
     /// Holder and duration (in milliseconds) of the lease of an external operator that heals instead of the autopilot.
     pub lease: Option<(String, u64)>,
+    /// This node's estimate, which follows the measurements within seconds.
+    pub headroom: Headroom,
 }
 
 /// A cluster member, as seen by this node.
@@ -239,6 +242,7 @@ impl View {
             move_bytes_per_second: None,
             autopilot_paused: false,
             lease: None,
+            headroom: Headroom::default(),
         }
     }
 
@@ -278,6 +282,17 @@ impl View {
 
     fn has_complete_replica(&self) -> bool {
         (0..self.shards()).any(|shard| self.placement.holding(Shard(shard as u16)).contains(&self.me))
+    }
+
+    /// Returns this node's part in a shard.
+    pub fn holding(&self, shard: Shard) -> Holding {
+        let own = self.placement.replicas(shard).iter().find(|replica| replica.node == self.me);
+        match own.map(|replica| replica.state) {
+            Some(ReplicaState::Initializing { .. }) => Holding::Arriving,
+            Some(ReplicaState::Leaving) if self.placement.phase(shard) == Phase::CutOver => Holding::Left,
+            Some(_) => Holding::Held,
+            None => Holding::Left,
+        }
     }
 
     /// Returns a node's address for use in messages, or its id if the node is unknown.

@@ -262,7 +262,9 @@ impl Control {
                          copies are not being rebuilt");
                 }
                 Effect::Health(nodes) => {
-                    *self.shared.health.lock() = Health { nodes, copies: self.controller.copies().into() };
+                    let copies = self.controller.copies().into();
+                    *self.shared.health.lock() =
+                        Health { nodes, copies, usage: self.controller.usage().into() };
                 }
                 Effect::Done { token, result } => {
                     if let Some(done) = self.done.remove(&token) {
@@ -373,7 +375,7 @@ impl Control {
 }
 
 /// Reports disk space, damage and bootstrap progress to the controller.
-async fn report(shared: Arc<Shared>) {
+pub(super) async fn report(shared: Arc<Shared>) {
     let node = shared.clone();
     let looking = shared.performer.run(Thread::Any, move || {
         node.disk.refill();
@@ -387,6 +389,8 @@ async fn report(shared: Arc<Shared>) {
         if data.replica.is_read_only() {
             report.disk_free = 0;
         }
+        let occupancy = data.replica.occupancy();
+        node.findings.lock().occupancy = Some(occupancy);
         (report, data.filled.lock().1.clone())
     });
     if let Ok((report, copies)) = looking.await {

@@ -267,6 +267,7 @@ impl Node {
             outlook: self.outlook(),
             short_ms: self.shared.short_ms(),
             copies: health.copies,
+            usage: health.usage,
             view,
             transport,
             queues,
@@ -334,7 +335,7 @@ impl Node {
         let leaving = async {
             self.shared.is_leaving.store(true, Ordering::Relaxed);
             let (node, evidence) = (self.me(), Evidence::Reported(probes::report(&self.shared)));
-            self.shared.tell_control(Event::Probed { node, evidence }).await;
+            self.shared.tell_control(Event::Probed { node, evidence, occupancy: None }).await;
             self.shared.tell_control(Event::Leave).await;
             // The controller handles inputs in order, so the view shows the stop once this returns.
             let _ = self.shared.state().await;

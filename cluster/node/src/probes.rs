@@ -14,8 +14,8 @@ use cluster_core::probe::{Evidence, Measurements, Reply, Report};
 use cluster_core::view::View;
 use cluster_replication::write::DescribeMessage;
 use disk::timed::{self, Latency};
-use model::Timestamp;
 use model::clock::ClockTrust;
+use model::{Occupancy, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,6 +51,8 @@ pub(super) struct Findings {
     pub disk: Latency,
     /// The rate at which clients send samples to each node that reports it.
     pub samples_per_s: BTreeMap<NodeId, u64>,
+    /// This node's last measurement, once its data is open.
+    pub occupancy: Option<Occupancy>,
 }
 
 /// Returns this node's current report.
@@ -105,9 +107,9 @@ pub(super) fn answer(shared: &Shared, from: NodeId) -> Bytes {
     if view.is_some_and(|view| view.nodes.contains_key(&from)) {
         findings.called_ms.insert(from, shared.performer.now_ms());
     }
-    Reply { clock, report, samples_per_s: findings.samples_per_s.get(&shared.process.node).copied() }
-        .encode()
-        .into()
+    // The occupancy follows the rate in the encoding, and no move may begin before the leader knows it.
+    let samples_per_s = Some(findings.samples_per_s.get(&shared.process.node).copied().unwrap_or(0));
+    Reply { clock, report, samples_per_s, occupancy: findings.occupancy.clone() }.encode().into()
 }
 
 /// An epoch that a node has not accepted, and the time at which that was first seen.
@@ -214,13 +216,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut tick = performer.pause(0);
     loop {
         tokio::select! { biased;
-            Some((node, sent_ms, reply)) = pending.next() => {
+            Some((node, sent_ms, mut reply)) = pending.next() => {
                 if let Some(target) = targets.get_mut(&node) {
                     let samples_per_s = reply.as_ref().and_then(|reply| reply.samples_per_s);
+                    let occupancy = reply.as_mut().and_then(|reply| reply.occupancy.take());
                     let evidence = target.evidence(reply, sent_ms, shared.known_view().epoch());
                     target.due_ms = sent_ms + record(&shared, node, &evidence, samples_per_s);
                     // If the queue is full, the next probe brings the evidence.
-                    shared.offer_control(Event::Probed { node, evidence });
+                    shared.offer_control(Event::Probed { node, evidence, occupancy });
                 }
             }
             () = &mut tick => {
@@ -276,8 +279,10 @@ fn record(shared: &Shared, node: NodeId, evidence: &Evidence, samples_per_s: Opt
 
 async fn probe(shared: &Shared, node: NodeId) -> Option<Reply> {
     if node == shared.process.node {
+        let report = Some((shared.known_view().epoch(), report(shared)));
         return Some(Reply {
-            report: Some((shared.known_view().epoch(), report(shared))),
+            report,
+            occupancy: shared.findings.lock().occupancy.clone(),
             ..Reply::default()
         });
     }

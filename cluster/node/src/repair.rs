@@ -1,6 +1,7 @@
 //! Connects the repair state machine to the node.
 
 use super::background::Background;
+use super::control;
 use super::shared::{Data, Shared};
 use cluster_control::Event;
 use cluster_core::machine::Now;
@@ -27,7 +28,11 @@ impl Background for Repair {
 
     async fn report(shared: &Arc<Shared>, data: &Data, report: Report) {
         match report {
-            Report::Copied(copied) => shared.tell_control(Event::Copied(copied)).await,
+            Report::Copied(copied) => {
+                // The leader stops reserving room for a complete copy, so it must first see the copy on the disk.
+                control::report(shared.clone()).await;
+                shared.tell_control(Event::Copied(copied)).await;
+            }
             Report::Fetch(period) => {
                 // Bootstrap may itself be waiting for room in the queue of repair.
                 let notices = data.bootstrap.clone();

@@ -14,6 +14,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::safety;
 use cluster_core::state::{Command, Constraints, Outcome, State};
 use cluster_core::stop::Stop;
+use cluster_core::usage::Usage;
 use cluster_core::view::View;
 use cluster_replication::write::{Dictionary, MetadataCache, Receiver, Session};
 use cluster_replication::{bootstrap, read, repair};
@@ -32,6 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(super) struct Health {
     pub nodes: Arc<Vec<(NodeId, HealthEntry)>>,
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
+    pub usage: Arc<Usage>,
 }
 
 pub(super) struct Shared {
@@ -122,6 +124,12 @@ impl From<&NodeFile> for Facts {
     fn from(file: &NodeFile) -> Facts {
         let cluster = (file.cluster != 0).then_some(file.cluster);
         Facts { node: file.node, cluster, origin: file.origin, waits: file.waits() }
+    }
+}
+
+fn set_holdings(data: &Data, view: &View) {
+    for shard in (0..view.shards()).map(|shard| Shard(shard as u16)) {
+        data.replica.set_holding(shard, view.holding(shard));
     }
 }
 
@@ -298,6 +306,8 @@ impl Shared {
         if let Some(view) = view {
             self.delete(&data, Arc::new(view.for_opening(data.replica.deleted()))).await?;
         }
+        self.view().iter().for_each(|view| set_holdings(&data, view));
+        self.findings.lock().occupancy = Some(data.replica.occupancy());
         assert!(self.data.set(data).is_ok(), "BUG: a node serves twice");
         Ok(())
     }
@@ -320,6 +330,7 @@ impl Shared {
 
     fn set_view(&self, view: Arc<View>) {
         self.performer.observe(Moment::Accepted(&view));
+        self.data().iter().for_each(|data| set_holdings(data, &view));
         let deleted = view.deleted;
         self.current.send_replace(Some(view));
         self.announcements.accept(deleted);

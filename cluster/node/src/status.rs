@@ -5,6 +5,7 @@ use cluster_control::{CopyStatus, HealthEntry};
 use cluster_core::jobs::Outlook;
 use cluster_core::peer::{Queues, Snapshot};
 use cluster_core::placement::NodeId;
+use cluster_core::usage::Usage;
 use cluster_core::view::View;
 use cluster_replication::repair;
 use model::{Damage, Shard};
@@ -24,6 +25,8 @@ pub struct Status {
     pub short_ms: u64,
     /// Copy progress of each moving shard. Empty except on the leader.
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
+    /// How full each node is.
+    pub usage: Arc<Usage>,
     /// The latency of this node's disk.
     pub disk: disk::timed::Latency,
     /// The rate at which clients send samples to each node that reports it.

@@ -662,6 +662,12 @@ impl Replica for Memory {
         None
     }
 
+    fn occupancy(&self) -> model::Occupancy {
+        model::Occupancy::default()
+    }
+
+    fn set_holding(&self, _: Shard, _: model::Holding) {}
+
     fn is_at_series_limit(&self) -> bool {
         false
     }

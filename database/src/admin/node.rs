@@ -6,9 +6,23 @@ use crate::lifecycle::flush_for_stop;
 use crate::resources::{Environment, random};
 use common::time::print_rfc3339;
 use model::{Digest, Replica, Shard, TimeRange};
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::{ScrubProgress, Stats, block};
+
+const SNAPSHOTS_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) fn snapshot_totals(
+    model::SnapshotTotals { count, bytes }: model::SnapshotTotals,
+) -> api::SnapshotTotals {
+    api::SnapshotTotals { count, own_bytes: bytes }
+}
+
+fn kept(
+    storage::KeptSnapshot { name, bytes, own_bytes, is_complete }: storage::KeptSnapshot,
+) -> api::KeptSnapshot {
+    api::KeptSnapshot { name, bytes, own_bytes, complete: is_complete }
+}
 
 pub struct LocalNode {
     pub(crate) env: Arc<Environment>,
@@ -90,19 +104,64 @@ impl LocalNode {
         view.held_by(view.me).iter().map(|shard| Ok((shard, self.env.engine.digest(shard, range)?))).collect()
     }
 
-    /// Copies this node's data to a new directory in `parent`, named after the current time and a random suffix.
-    pub async fn snapshot(&self, parent: &Path, with_head: bool) -> Result<api::Snapshot, Error> {
+    /// Returns the totals of the snapshots in the data directory, which are at most a few seconds old.
+    pub fn snapshot_totals(&self) -> api::SnapshotTotals {
+        snapshot_totals(self.env.engine.snapshot_totals())
+    }
+
+    /// Measures and lists the snapshots in the data directory.
+    pub async fn snapshots(&self) -> Result<api::Snapshots, Error> {
+        let snapshots = self.env.with_engine(|engine| engine.snapshots()).await?;
+        Ok(api::Snapshots {
+            totals: self.snapshot_totals(),
+            snapshots: snapshots.into_iter().map(kept).collect(),
+        })
+    }
+
+    /// Keeps the totals of the snapshots current. They grow as the engine removes blocks.
+    pub(crate) async fn watch_snapshots(self: Arc<Self>) {
+        loop {
+            if let Err(error) = self.snapshots().await {
+                tracing::debug!(%error, "cannot measure the snapshots");
+            }
+            self.env.sleep(SNAPSHOTS_INTERVAL).await;
+        }
+    }
+
+    pub async fn delete_snapshot(&self, name: &str) -> Result<api::KeptSnapshot, Error> {
+        let wanted = name.to_owned();
+        let deleted = self.env.blocking("snapshot", {
+            let engine = self.env.engine.clone();
+            move || engine.delete_snapshot(&wanted)
+        });
+        match deleted.await? {
+            Ok(Some(snapshot)) => {
+                tracing::info!(name, bytes = snapshot.own_bytes, "deleted a snapshot");
+                Ok(kept(snapshot))
+            }
+            Ok(None) => Err(Error::NotFound(format!(
+                "this node has no snapshot {name:?}; `sarsen snapshots list` shows them"
+            ))),
+            Err(error @ storage::Error::Refused { .. }) => Err(Error::Conflict(error.to_string())),
+            Err(error) => Err(model::Error::from(error).into()),
+        }
+    }
+
+    /// Copies this node's data to a new directory among its snapshots, named after the time and a random suffix.
+    pub async fn snapshot(&self, with_head: bool) -> Result<api::Snapshot, Error> {
         let second = print_rfc3339(self.env.clock().now().0);
         let second: String = second.chars().take(19).filter(|c| !matches!(c, '-' | ':')).collect();
         let name = format!("{second}Z-{:08x}", random() as u32);
-        let to = parent.join(&name);
-        let path = to.display().to_string();
+        let to = self.env.engine.snapshots_dir().join(&name);
+        let path = std::path::absolute(&to).as_ref().unwrap_or(&to).display().to_string();
         let view = self.env.cluster.view();
         let covered = view.readable_at(view.me);
         let shards = covered.iter().map(|shard| shard.0).collect();
         let storage::Snapshot { blocks, bytes, .. } =
             self.env.with_engine(move |engine| engine.snapshot_covering(&covered, &to, with_head)).await?;
         tracing::info!(%path, blocks, bytes, "took a snapshot");
+        // The snapshot exists even if it cannot be measured now.
+        let _ = self.snapshots().await;
         Ok(api::Snapshot { name, path, blocks, bytes, shards, shards_total: view.shards() })
     }
 

@@ -91,6 +91,8 @@ impl Retention {
         }
         self.prepare_purge(&scope, &mut purge).await?;
         self.free_space(&scope, &mut purge).await?;
+        // The purge is done even if the snapshots cannot be measured now.
+        let _ = self.env.with_engine(|engine| engine.snapshots()).await;
 
         let api::Amount { samples, bytes, .. } = purge.survey.local;
         tracing::info!(
@@ -222,9 +224,23 @@ impl Retention {
             removes: affected.map(|((name, _), loss)| survey::describe(name, loss)).collect(),
             nodes: survey.nodes.iter().filter_map(of_node).collect(),
             amount: survey.local,
-            warnings: survey.warnings,
+            warnings: survey.warnings.into_iter().chain(self.snapshot_warnings()).collect(),
             kept,
         }
+    }
+
+    /// Names the nodes whose snapshots keep removed blocks on the disk.
+    fn snapshot_warnings(&self) -> Vec<String> {
+        let status = self.env.cluster.status();
+        let warning = |(id, peer): (&NodeId, &cluster_core::view::Peer)| {
+            let totals = match *id == status.view.me {
+                true => self.env.engine.snapshot_totals(),
+                false => status.usage.nodes.get(id)?.snapshots?,
+            };
+            let text = storage::describe_snapshots(totals)?;
+            Some(format!("a purge frees no block that is in a snapshot: on {}, {text}", peer.http_address))
+        };
+        status.view.nodes.iter().filter_map(warning).collect()
     }
 
     /// Frees the space on this node and on `others`.

@@ -8,7 +8,7 @@ use model::namespace::DEFAULT;
 use model::{Batch, RejectReason};
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{NamespaceRefusal, SeriesLimit};
+use storage::{Growth, NamespaceRefusal, SeriesLimit};
 
 /// Maximum delay of the answer to a backfill. It stays below the timeouts of senders.
 const BACKFILL_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ impl SeriesLimiter {
         let SeriesLimit { active, key, is_full } = self.env.engine.series_limit()?;
         let which = if is_full { "ones" } else { "series of fast growing metrics" };
         Some(format!(
-            "this node has {active} active series and rejects new {which}; raise `{key}`, or send fewer (`sarsen status` names a metric that explodes)"
+            "this node has {active} active series and rejects new {which}; add nodes, raise `{key}`, or send fewer (`sarsen status` names a metric if one is the cause)"
         ))
     }
 
@@ -90,20 +90,30 @@ impl SeriesLimiter {
     }
 
     fn refusal_cause(&self, namespace: &str, own: Option<NamespaceRefusal>) -> Option<String> {
-        let explosion = self.env.engine.explosion().filter(|explosion| explosion.namespace == namespace);
-        if explosion.is_none() && own == Some(NamespaceRefusal::Share) {
+        let growth = self.env.engine.growth().filter(|growth| match growth {
+            Growth::Explosion(storage::Explosion { namespace: name, .. })
+            | Growth::Broad { namespace: name, .. } => name == namespace,
+        });
+        if !matches!(growth, Some(Growth::Explosion(_))) && own == Some(NamespaceRefusal::Share) {
             return Some(format!(
                 "too many series: the namespace `{namespace}` has most of this node's series, and the rest is kept for others; raise `limits.series_max` and `{}`, or send fewer",
                 resources::memory::KEY
             ));
         }
         let SeriesLimit { active, key, .. } = self.env.engine.series_limit()?;
-        Some(match explosion {
-            Some(storage::Explosion { metric, label, series, .. }) => format!(
+        let remedy = match key {
+            resources::memory::KEY => format!("add nodes or memory (`{key}`)"),
+            _ => format!("add nodes, or raise `{key}`"),
+        };
+        Some(match growth {
+            Some(Growth::Broad { label, .. }) => format!(
+                "too many series: this node has {active} active series, and many metrics grow with the label {label:?}; {remedy}"
+            ),
+            Some(Growth::Explosion(storage::Explosion { metric, label, series, .. })) => format!(
                 "too many series: the metric {metric:?} has {series} series on this node and grows by its label {label:?}; drop that label at the sender and delete the metric's series, or raise `{key}`"
             ),
             None => {
-                format!("too many series: this node has {active} active series; raise `{key}`, or send fewer")
+                format!("too many series: this node has {active} active series; {remedy}, or send fewer")
             }
         })
     }

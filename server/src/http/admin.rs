@@ -5,7 +5,7 @@ use super::backups::folders::warn_of_loss;
 use super::error::{ApiError, Kind};
 use super::json::answer;
 use super::namespace::Addressed;
-use super::params::{NoParams, Params, Tolerant, Typed};
+use super::params::{Empty, NoParams, Params, Tolerant, Typed};
 use super::warning::Warning;
 use crate::app::App;
 use api::{LeaseRequest, OperationRequest, PauseRequest, PurgeRequest, Throttle};
@@ -187,9 +187,17 @@ pub struct SnapshotRequest {
 
 /// `POST /api/v1/admin/tsdb/snapshot`: as in Prometheus, copies this node's data to `snapshots/` in its data directory.
 pub async fn snapshot(app: Shared, Tolerant(request): Tolerant<SnapshotRequest>) -> Reply {
-    let parent = std::path::absolute(app.config.data_dir.join("snapshots"))
-        .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
-    Ok(answer(&app.database()?.local.snapshot(&parent, !request.skip_head).await?))
+    Ok(answer(&app.database()?.local.snapshot(!request.skip_head).await?))
+}
+
+/// `GET /api/v1/admin/tsdb/snapshots`
+pub async fn snapshots(app: Shared, _: NoParams) -> Reply {
+    Ok(answer(&app.database()?.local.snapshots().await?))
+}
+
+/// `DELETE /api/v1/admin/tsdb/snapshots/{name}`
+pub async fn delete_snapshot(app: Shared, Path(name): Path<String>, _: Typed<Empty>) -> Reply {
+    Ok(answer(&app.database()?.local.delete_snapshot(&name).await?))
 }
 
 /// `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.

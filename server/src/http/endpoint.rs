@@ -43,7 +43,7 @@ impl Context<'_> {
     pub fn unrestricted(&self) -> Result<&LocalNode, ApiError> {
         let text = "this route covers all series, so it takes neither `extra_label` nor `extra_filters[]`; \
                     use /api/v1/status/cardinality";
-        let local = &self.app.database()?.local;
+        let local = &*self.app.database()?.local;
         self.reader.scope().is_everything().then_some(local).ok_or_else(|| ApiError::bad_data(text))
     }
 

@@ -205,6 +205,8 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
         ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
+        ("/api/v1/admin/tsdb/snapshots", get(admin::snapshots)),
+        ("/api/v1/admin/tsdb/snapshots/{name}", delete(admin::delete_snapshot)),
         ("/api/v1/admin/backups", get(backups::list)),
         ("/api/v1/admin/backups/create", post(backups::create)),
         ("/api/v1/admin/backups/verify", post(backups::verify)),

@@ -7,7 +7,7 @@
 mod source;
 mod typed;
 
-pub use typed::{NoParams, Tolerant, Typed};
+pub use typed::{Empty, NoParams, Tolerant, Typed};
 
 use super::error::ApiError;
 use super::warning::Warning;

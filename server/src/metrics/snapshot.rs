@@ -3,6 +3,7 @@
 use crate::overview::Overview;
 use crate::refusals::CAUSES;
 use crate::{VERSION, process, stderr};
+use cluster_core::headroom::Rebuild;
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::safety;
@@ -224,6 +225,10 @@ impl Snapshot {
             Counter sarsen_storage_merged_bytes = stats.merged_bytes;
             /// Bytes of the catalogs, which index several blocks at once
             Gauge sarsen_storage_catalog_bytes = stats.catalog_bytes;
+            /// Snapshots in the data directory
+            Gauge sarsen_storage_snapshots = stats.snapshots.count;
+            /// Bytes on disk that only those snapshots hold
+            Gauge sarsen_storage_snapshot_bytes = stats.snapshots.bytes;
             /// Blocks that wait for a catalog, and meanwhile make narrow queries slower
             Gauge sarsen_storage_uncataloged_blocks = stats.uncataloged_blocks;
             /// Catalogs that were discarded because they could not be read
@@ -276,6 +281,12 @@ impl Snapshot {
         for job in view.jobs.values() {
             *jobs.entry([job.kind.word(), job.stage.word()]).or_default() += 1;
         }
+        let own = status.usage.nodes.get(&view.me);
+        let gauges = own.into_iter().flat_map(|own| [("disk", own.disk), ("series", own.series)]);
+        let fullness = gauges.filter_map(|(resource, gauge)| Some(([resource], gauge?.used)));
+        let rebuilds = [("node", Some(&view.headroom.node)), ("zone", view.headroom.zone.as_ref())];
+        let without_room =
+            rebuilds.map(|(loss, rebuild)| ([loss], rebuild.map_or(0, Rebuild::copies_without_room)));
         collect! { self;
             /// Placement epoch, which increases with every change of the placement
             Gauge sarsen_cluster_epoch = view.epoch();
@@ -305,6 +316,10 @@ impl Snapshot {
             Gauge sarsen_shard_min_copies = shards.min_copies;
             /// Shards of which this node has a copy
             Gauge sarsen_cluster_shards_held = view.held_by(view.me).len();
+            /// Used share of this node's disk without its reserve, and of its series limit
+            Gauge sarsen_node_fullness_ratio{resource} = fullness;
+            /// Copies that would find no room on the other nodes after the worst loss of a node or zone
+            Gauge sarsen_cluster_copies_without_room{loss} = without_room;
             /// Time during which this node saw under-replicated shards
             Counter sarsen_shards_below_replication_factor_seconds = status.short_ms as f64 / 1e3;
             /// Approximate bytes that remain to be copied, as last reported by the leader

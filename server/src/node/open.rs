@@ -248,6 +248,7 @@ fn cluster_options(
     options.version = VERSION;
     options.write_timeout = config.limits.write_timeout;
     options.read_timeout = config.limits.query_timeout;
+    options.bootstrap.forget_soon_ms = config.limits.query_timeout.as_millis() as u64;
     options.hints.bytes_max = config.limits.hint_bytes_max.0;
     options.hints.node_bytes_max = options.hints.bytes_max / 2;
     options.hints.age_max_ms = config.hints_expire.as_millis() as u64;

@@ -10,7 +10,7 @@ use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
-    AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Lane,
+    AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Holding, Lane,
     Metadata, RejectReason, Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use planted::plant;
@@ -333,13 +333,15 @@ impl Engine {
     ) -> Option<u32> {
         let series = &batch.series[index as usize];
         let State { head, counted, .. } = state;
-        let is_current = outcomes.is_current(batch, series);
         let shard = series.id.shard(self.options.shards);
+        let holding = *self.shards[usize::from(shard.0)].holding.lock();
+        let is_current = holding != Holding::Left && outcomes.is_current(batch, series);
+        let mut admit = |labels: &[u8]| self.admission.admit(&self.budget, counted, shard, holding, labels);
         let verdict = match found {
             _ if !is_current => self.admission.admit_backfill(&self.budget),
             // Another node sends only the id of a known series.
-            Some(slot) => self.admission.admit(&self.budget, counted, shard, head.labels(slot).as_bytes()),
-            None => self.admission.admit(&self.budget, counted, shard, batch.labels(series)),
+            Some(slot) => admit(head.labels(slot).as_bytes()),
+            None => admit(batch.labels(series)),
         };
         match verdict {
             Verdict::Admit => {}

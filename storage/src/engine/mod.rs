@@ -32,7 +32,7 @@ mod read;
 mod recovery;
 mod replica;
 mod retention;
-mod snapshot;
+mod snapshots;
 mod statistics;
 mod summaries;
 
@@ -48,8 +48,8 @@ pub use options::{Cardinality, Durability, Options, PastDeletions, Progress, Sta
 pub use parts::Engine;
 pub(crate) use replica::digests::Digests;
 pub use retention::expiry::{Amount, Lowered, LoweredLimits};
-pub use snapshot::Snapshot;
-pub use statistics::explosion::Explosion;
+pub use snapshots::{KeptSnapshot, Snapshot, describe_snapshots};
+pub use statistics::explosion::{Explosion, Growth};
 pub use statistics::removal::{Loss, Removal};
 pub use statistics::usage::Usage;
 pub(crate) use summaries::summarized::Summarized;

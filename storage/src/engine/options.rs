@@ -203,6 +203,7 @@ pub struct Stats {
     pub blocks_merged: u64,
     /// Bytes of blocks written by compactions.
     pub merged_bytes: u64,
+    pub snapshots: model::SnapshotTotals,
     /// Total size of the catalogs in use.
     pub catalog_bytes: u64,
     /// Blocks that wait for a catalog.

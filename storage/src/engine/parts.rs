@@ -46,6 +46,7 @@ pub struct Engine {
     pub(super) deleted: DeletionLock,
     pub(super) metadata: MetadataStore,
     pub(super) exemplars: Exemplars,
+    pub(super) snapshots: super::snapshots::Inventory,
     pub(super) caches: Caches,
     pub(super) tasks: Tasks,
     pub(super) counters: Counters,
@@ -182,6 +183,7 @@ impl Engine {
             suspect: self.damage.descriptions(&self.shards),
             ..self.wal.stats()
         };
+        stats.snapshots = self.snapshot_totals();
         for shard in &self.shards {
             stats.head_samples += shard.head_samples();
             stats.catalog_bytes += shard.catalogs().iter().map(|catalog| catalog.bytes()).sum::<u64>();

@@ -3,12 +3,13 @@
 use crate::world::{Rows, World, labels};
 use disk::CrashVfs;
 use model::{
-    AppendOptions, Deletion, Labels, Matcher, RejectReason, Replica, Sink, TimeRange, namespace, value,
+    AppendOptions, Deletion, Holding, Labels, Matcher, RejectReason, Replica, Shard, Sink, TimeRange,
+    namespace, value,
 };
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Engine, Explosion, NamespaceOptions};
+use storage::{Engine, Explosion, Growth, NamespaceOptions};
 
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
@@ -52,6 +53,45 @@ fn an_explosion_is_named_and_leaves_room_for_a_new_service() {
     assert!(engine.is_at_series_limit() && !engine.series_limit().unwrap().is_full);
     assert_eq!(offer(&engine, "deployed", 0..90, NOW), 90);
     assert_eq!(offer(&engine, "boom", 5_000..6_000, NOW), 0);
+}
+
+#[test]
+fn metrics_that_grow_with_the_hosts_are_no_explosion() {
+    let engine = world().open();
+    for host in (0..200).map(|host| host.to_string()) {
+        let series = |(metric, cpu): (&str, u32)| {
+            Labels::from_pairs([("__name__", metric), ("cpu", &*cpu.to_string()), ("host", &*host)]).unwrap()
+        };
+        let all = ["a", "b", "c"].into_iter().flat_map(|metric| (0..30).map(move |cpu| (metric, cpu)));
+        all.map(series)
+            .fold(Rows::default(), |rows, one| rows.floats(&*engine, &one, &[(NOW, 1.0)]))
+            .append(&engine);
+    }
+    assert_eq!(engine.growth(), Some(Growth::Broad { namespace: "default".into(), label: "host".into() }));
+    assert_eq!(engine.explosion(), None);
+}
+
+#[test]
+fn series_of_a_shard_that_has_left_free_their_places() {
+    let engine = world().open();
+    assert_eq!(fill(&engine, "m", NOW), LIMIT);
+    let (shard, load) = engine.occupancy().shards[0];
+
+    engine.set_holding(shard, Holding::Left);
+    engine.maintain().unwrap();
+    assert_eq!(fill(&engine, "m", NOW + 1), LIMIT, "its rows are still stored");
+    assert_eq!(engine.active_series(), u64::from(LIMIT) - load.count);
+
+    engine.set_holding(shard, Holding::Held);
+    assert_eq!(fill(&engine, "m", NOW + 2), LIMIT);
+    assert_eq!(engine.active_series(), u64::from(LIMIT));
+}
+
+#[test]
+fn series_of_an_arriving_shard_are_no_growth() {
+    let engine = world().open();
+    (0..engine.shards()).for_each(|shard| engine.set_holding(Shard(shard as u16), Holding::Arriving));
+    assert_eq!(offer(&engine, "large", 0..5_000, NOW), LIMIT);
 }
 
 #[test]

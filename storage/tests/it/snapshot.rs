@@ -51,6 +51,33 @@ fn a_snapshot_keeps_what_there_was_and_can_be_opened() {
 }
 
 #[test]
+fn snapshots_report_the_space_that_only_they_hold_and_can_be_deleted() {
+    let vfs = CrashVfs::new();
+    let mut world = World::on(Arc::new(vfs.clone()));
+    world.options.retention_ms = Some(5 * WINDOW);
+    let engine = world.open();
+    (0..20).for_each(|i| write(&engine, &labels("m", i), &[(10, 1.0)]));
+    let path = |name: &str| engine.snapshots_dir().join(name);
+    let taken = ["a", "b"].map(|name| engine.snapshot(&path(name), true).unwrap());
+    let small_bytes = engine.snapshots().unwrap()[0].own_bytes;
+    assert_eq!(engine.snapshot_totals(), model::SnapshotTotals { count: 2, bytes: 2 * small_bytes });
+
+    // Both snapshots hold the expired blocks, so neither frees them alone.
+    world.set_now(100 * WINDOW);
+    engine.maintain().unwrap();
+    assert_eq!(engine.snapshots().unwrap()[0].own_bytes, small_bytes);
+    assert_eq!(engine.snapshot_totals().bytes, 2 * small_bytes + taken[0].bytes);
+
+    let user = restored(&vfs, path("b").to_str().unwrap()).open();
+    assert!(engine.delete_snapshot("b").unwrap_err().to_string().contains("is using this snapshot"));
+    drop(user);
+    assert_eq!(engine.delete_snapshot("..").unwrap(), None);
+    assert!(engine.delete_snapshot("b").unwrap().is_some());
+    assert_eq!(engine.delete_snapshot("a").unwrap().unwrap().own_bytes, small_bytes + taken[0].bytes);
+    assert_eq!(engine.snapshot_totals(), model::SnapshotTotals::default());
+}
+
+#[test]
 fn half_a_snapshot_is_never_taken_for_a_whole() {
     let vfs = CrashVfs::new();
     let world = World::on(Arc::new(vfs.clone()));

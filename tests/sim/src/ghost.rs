@@ -489,6 +489,12 @@ impl Replica for Ghosted {
         self.host.later(move |process, out| process.check_imports(out, &known));
         self.engine.sealed()
     }
+    fn occupancy(&self) -> model::Occupancy {
+        self.engine.occupancy()
+    }
+    fn set_holding(&self, shard: Shard, holding: model::Holding) {
+        self.engine.set_holding(shard, holding);
+    }
     fn is_at_series_limit(&self) -> bool {
         self.engine.is_at_series_limit()
     }

@@ -28,6 +28,7 @@ pub mod departures;
 pub mod drills;
 pub mod errand;
 pub mod faults;
+mod full;
 pub mod ghost;
 pub mod history;
 pub mod large;

@@ -77,6 +77,11 @@ impl Disk {
         Arc::new(self.vfs.inner().clone())
     }
 
+    /// Makes the disk report `space`.
+    pub fn report_space(&self, space: disk::Space) {
+        self.vfs.report_space(space);
+    }
+
     /// Returns a random duration for a sync that starts now.
     pub fn sync_ms(&mut self) -> u64 {
         let DiskWeather { sync_least_ms, sync_most_ms, stalls } = self.weather;

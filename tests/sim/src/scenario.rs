@@ -2,7 +2,7 @@
 
 use crate::swarm::Swarm;
 use crate::world::World;
-use crate::{act, large, loss, outage, rot, rules, sick};
+use crate::{act, full, large, loss, outage, rot, rules, sick};
 use std::ops::Range;
 
 /// Number of seeds of each scenario among which a run of random seeds may begin.
@@ -20,14 +20,21 @@ pub struct Scenario {
 }
 
 /// All scenarios, ordered by seed.
-pub const ALL: [Scenario; 7] = [
-    Scenario { name: "ordinary faults", first_seed: 0, percent: 50, swarm: Swarm::of, act },
+pub const ALL: [Scenario; 8] = [
+    Scenario { name: "ordinary faults", first_seed: 0, percent: 45, swarm: Swarm::of, act },
     Scenario {
         name: "rules",
         first_seed: rules::FIRST_SEED,
         percent: 5,
         swarm: rules::swarm,
         act: rules::act,
+    },
+    Scenario {
+        name: "full nodes",
+        first_seed: full::FIRST_SEED,
+        percent: 5,
+        swarm: full::swarm,
+        act: full::act,
     },
     Scenario {
         name: "accepted losses",

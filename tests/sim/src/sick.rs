@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    fn views(&self) -> impl Iterator<Item = (Machine, Arc<View>)> {
+    pub(crate) fn views(&self) -> impl Iterator<Item = (Machine, Arc<View>)> {
         self.processes().filter_map(|(at, process)| Some((at, process.view()?.clone())))
     }
 

@@ -50,6 +50,8 @@ pub struct Swarm {
     pub exceeds_tolerance: bool,
     /// See [`crate::large`].
     pub has_large_shards: bool,
+    /// The series limit of each machine. Empty unless the scenario is [`crate::full`].
+    pub series_limits: Vec<u64>,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -225,7 +227,7 @@ impl Swarm {
 
     /// Returns whether frames are so small that a write is sent in several parts, one after the other.
     pub fn has_small_frames(&self) -> bool {
-        mix(self.seed ^ mix(11)).is_multiple_of(4)
+        mix(self.seed ^ mix(11)).is_multiple_of(4) && self.series_limits.is_empty()
     }
 
     /// Returns a cluster without clients, operations or scheduled faults. The seed chooses its network and disks.
@@ -391,6 +393,7 @@ impl Swarm {
             drill,
             exceeds_tolerance: false,
             has_large_shards: false,
+            series_limits: Vec::new(),
             work: Work {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,

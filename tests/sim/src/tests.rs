@@ -3,7 +3,7 @@
 use crate::capacity::Buffer;
 use crate::operator::Operated;
 use crate::suite::{Tally, describe, guarded, run_more};
-use crate::{large, loss, outage, regressions, rot, rules, run, sick};
+use crate::{full, large, loss, outage, regressions, rot, rules, run, sick};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -76,6 +76,11 @@ fn a_sick_node_is_avoided_named_and_emptied() {
 }
 
 #[test]
+fn no_move_overfills_a_node_and_moves_end() {
+    run_scenario(full::FIRST_SEED, |tally| tally.imported.0 > 0);
+}
+
+#[test]
 fn large_shards_heal_although_scans_outlast_all_timeouts() {
     run_scenario(large::FIRST_SEED, |tally| tally.removed > 0 && tally.imported.0 > 0);
 }
@@ -103,6 +108,7 @@ fn the_same_seed_is_the_same_run() {
         rot::FIRST_SEED,
         sick::FIRST_SEED,
         large::FIRST_SEED,
+        full::FIRST_SEED,
     ]);
 }
 

@@ -406,7 +406,7 @@ impl Network {
             let is_reached = self.up().into_iter().any(|m| self.node_id(m) == Some(node) && is_linked(m));
             let evidence = if is_reached { Evidence::Reached } else { Evidence::Unreachable };
             if is_reached == view.has(node, Problem::NotConnected) {
-                self.step(n, Event::Probed { node, evidence });
+                self.step(n, Event::Probed { node, evidence, occupancy: None });
             }
         }
     }

@@ -17,7 +17,10 @@ fn report_laggard(network: &mut Network, is_overloaded: bool) {
             Report { measurements: Some(measurements.clone()), ..Report::default() }
         };
         for n in 1..=4 {
-            network.step(n, Event::Probed { node, evidence: Evidence::Reported(report.clone()) });
+            network.step(
+                n,
+                Event::Probed { node, evidence: Evidence::Reported(report.clone()), occupancy: None },
+            );
         }
     }
 }

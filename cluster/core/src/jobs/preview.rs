@@ -1,6 +1,6 @@
 //! The result of a dry run of a job, and the size estimates that it needs.
 
-use crate::placement::{Move, NodeId, Placement, ReplicaState};
+use crate::placement::{Move, NodeId, Placement, ReplicaState, Shortage};
 use model::Shard;
 use std::collections::BTreeMap;
 
@@ -23,6 +23,9 @@ pub struct Preview {
     pub stranded: Vec<Shard>,
     /// Message for the user if there will be too few nodes for the replication factor.
     pub shortfall: Option<String>,
+    pub shortage: Option<Shortage>,
+    /// Number of replicas of each node afterwards, without those that find no room.
+    pub held: BTreeMap<NodeId, u64>,
 }
 
 /// Estimates the size of one replica of each shard, in bytes.

@@ -15,7 +15,7 @@
 //! 4. Subject to the above, the number of new replicas is minimal ([`flow`] proves it).
 //! 5. The result is deterministic and independent of the order of the nodes.
 //!
-//! Disk space overrides 2 to 4: [`compute_within`] gives no replica to a node without [`room`], if another can take it.
+//! Room overrides 2 to 4: [`compute_within`] gives no replica to a node without [`room`] for its bytes or its series.
 //!
 //! This module uses no clock, randomness, files or network.
 
@@ -37,6 +37,6 @@ mod tests;
 pub use error::Error;
 pub use node::{Domain, Node, NodeId, NodeState, Policy};
 pub use plan::{Move, Plan, Reason, plan};
-pub use room::Room;
+pub use room::{Forecast, Resource, Room, Shortage, Space};
 pub use table::{Change, Phase, Placement, Replica, ReplicaState, readable};
 pub use target::{Load, Target, compute, compute_within};

@@ -25,7 +25,7 @@ pub struct Move {
     pub step: usize,
     /// Whether the move has already started.
     pub under_way: bool,
-    /// Whether the move is blocked because its destination, or that of an earlier move of the shard, is away.
+    /// Whether the move is blocked because its destination, or that of an earlier move of the shard, is away or has no room.
     pub waits: bool,
 }
 
@@ -112,7 +112,7 @@ impl fmt::Display for Move {
 /// The moves that lead from a placement to a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Moves in execution order: shards with the fewest live replicas first, then moves blocked by an absent node, then
+    /// Moves in execution order: shards with the fewest live replicas first, then blocked moves, then
     /// moves that only drop a replica. The moves of one shard are in step order.
     pub moves: Vec<Move>,
     /// Shards whose current move does not lead to the target and must be cancelled before their new moves start.
@@ -188,8 +188,8 @@ impl<'a> Planner<'a> {
         self.nodes.get(&node).is_some_and(|node| node.state.is_live())
     }
 
-    fn is_away(&self, destination: Option<NodeId>) -> bool {
-        destination.is_some_and(|node| !self.is_live(node))
+    fn is_blocked(&self, shard: Shard, destination: Option<NodeId>) -> bool {
+        destination.is_some_and(|node| !self.is_live(node) || self.target.blocked.contains(&(shard, node)))
     }
 
     fn shard(&self, shard: Shard, replicas: &[Replica], wanted: &[NodeId], bytes: u64, plan: &mut Plan) {
@@ -204,7 +204,8 @@ impl<'a> Planner<'a> {
         let stays = |node: &NodeId| replicas.iter().any(|r| r.node == *node) && Some(*node) != leaving;
         // A move that only drops a replica continues only if the target needs no new replica.
         let ends = || leaving.is_some() && wanted.iter().all(stays);
-        let goes_on = coming.map_or_else(ends, wants) && !leaving.is_some_and(wants);
+        let fits = |node: NodeId| wants(node) && !self.target.blocked.contains(&(shard, node));
+        let goes_on = coming.map_or_else(ends, fits) && !leaving.is_some_and(wants);
 
         // The shard's replicas after its current move has finished or been cancelled.
         let over = if goes_on { leaving } else { coming };
@@ -224,7 +225,7 @@ impl<'a> Planner<'a> {
         } else if coming.is_some() || leaving.is_some() {
             plan.cancel.push(shard);
         }
-        changes.extend(self.pairs(gone, added));
+        changes.extend(self.pairs(shard, gone, added));
 
         let mut now: HashSet<NodeId> =
             replicas.iter().map(|r| r.node).filter(|&node| Some(node) != coming).collect();
@@ -232,7 +233,7 @@ impl<'a> Planner<'a> {
         for (step, (from, to)) in changes.into_iter().enumerate() {
             let reason = self.reason(&now, wanted.len(), from, to);
             let under_way = goes_on && step == 0;
-            waits |= self.is_away(to);
+            waits |= self.is_blocked(shard, to);
             plan.moves.push(Move { shard, from, to, reason, bytes, live, step, under_way, waits });
             live += usize::from(to.is_some());
             live -= usize::from(from.is_some_and(|from| self.is_live(from)));
@@ -244,7 +245,12 @@ impl<'a> Planner<'a> {
 
     /// Pairs each dropped replica with the nearest new one, to preserve the spread during the moves. The pairs are
     /// ordered so that the number of live replicas rises first and falls last.
-    fn pairs(&self, mut gone: Vec<NodeId>, mut added: Vec<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
+    fn pairs(
+        &self,
+        shard: Shard,
+        mut gone: Vec<NodeId>,
+        mut added: Vec<NodeId>,
+    ) -> Vec<(Option<NodeId>, Option<NodeId>)> {
         let domain = |node: &NodeId| self.nodes.get(node).map(|node| &node.domain);
         let near = |a: &NodeId, b: &NodeId| match (domain(a), domain(b)) {
             (Some(a), Some(b)) => a.common_depth(b),
@@ -261,7 +267,7 @@ impl<'a> Planner<'a> {
         pairs.extend(added.into_iter().map(|to| (None, Some(to))));
         pairs.extend(gone.into_iter().map(|from| (Some(from), None)));
         let rank = |&(from, to): &(Option<NodeId>, Option<NodeId>)| {
-            (to.is_none(), self.is_away(to), from.is_some_and(|from| self.is_live(from)))
+            (to.is_none(), self.is_blocked(shard, to), from.is_some_and(|from| self.is_live(from)))
         };
         pairs.sort_by_key(rank);
         pairs

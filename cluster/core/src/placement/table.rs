@@ -176,7 +176,7 @@ impl Placement {
     }
 
     /// Returns a copy in which every move whose new replica is complete has finished. Such a move cannot be cancelled.
-    pub(super) fn settled(&self) -> Self {
+    pub(crate) fn settled(&self) -> Self {
         let mut next = self.clone();
         next.shards.iter_mut().filter(|replicas| has_arrived(replicas)).for_each(settle);
         next

@@ -3,10 +3,11 @@
 use super::error::Error;
 use super::flow::Network;
 use super::node::{Domain, Node, NodeId, NodeState, Policy};
-use super::room::{self, Room};
+use super::room::{self, Room, Shortage};
 use super::table::{Placement, Replica, ReplicaState};
 use super::tree::Tree;
 use super::{share, spread};
+use model::Shard;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -26,8 +27,9 @@ pub struct Target {
     pub loads: Vec<Load>,
     /// Achievable replicas per shard: the replication factor, or the number of nodes with a share if that is lower.
     pub copies: usize,
-    /// The nodes that are to get replicas although they have no room, because no other node can take those.
-    pub full: BTreeSet<NodeId>,
+    /// The new replicas in `shards` that must wait, because no node has room for them.
+    pub blocked: BTreeSet<(Shard, NodeId)>,
+    pub shortage: Option<Shortage>,
 }
 
 /// The load of a failure domain or node, in replicas.
@@ -79,15 +81,17 @@ fn holders(nodes: &[Node]) -> Vec<&Node> {
 /// A replica whose node is not in `nodes` is treated as permanently lost. If there are too few nodes for the
 /// replication factor, replicas on draining or lost nodes are kept, because dropping them would only reduce safety.
 pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Target, Error> {
-    compute_within(old, nodes, policy, &Room::new())
+    compute_within(old, nodes, policy, &Room::new(), false)
 }
 
-/// Like [`compute`], but avoids new replicas on nodes that have no room for them.
+/// Like [`compute`], but avoids new replicas on nodes that have no room for them. If it `saves_last_copies`, a shard
+/// with one replica left gets a second one even beyond a series limit.
 pub fn compute_within(
     old: &Placement,
     nodes: &[Node],
     policy: &Policy,
     room: &Room,
+    saves_last_copies: bool,
 ) -> Result<Target, Error> {
     let policy = policy.check()?;
     let old = &old.settled();
@@ -113,7 +117,7 @@ pub fn compute_within(
     let fair = share::shares(&tree, &capacities, &per_shard, policy.shards);
 
     let mut shards = assign(old, &holders, &tree, &per_shard, &fair, copies);
-    let full = room::fit(old, &holders, &mut shards, room);
+    let (blocked, shortage) = room::fit(old, &nodes, &holders, &mut shards, room, saves_last_copies);
     let mut held = vec![0; holders.len()];
     shards.iter().flatten().for_each(|&node| held[node] += 1);
     let held = tree.sums(held);
@@ -139,7 +143,7 @@ pub fn compute_within(
         ids
     });
     let shards = shards.collect();
-    Ok(Target { policy, nodes, shards, loads, copies, full })
+    Ok(Target { policy, nodes, shards, loads, copies, blocked, shortage })
 }
 
 /// Chooses the nodes (by index) of every shard by solving a minimum-cost flow problem.

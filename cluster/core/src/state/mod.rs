@@ -381,7 +381,7 @@ impl State {
         let mut then = self.clone();
         let target =
             then.set_node_state(node, NodeState::Lost).ok().and_then(|_| then.target_under(constraints));
-        target.is_some_and(|target| target.shortfall().is_none() && target.full.is_empty())
+        target.is_some_and(|target| target.shortfall().is_none() && target.shortage.is_none())
     }
 
     /// Computes the target placement under the current condition of the nodes.
@@ -402,7 +402,16 @@ impl State {
         let nodes: Vec<_> = self.nodes.iter().filter_map(placed).collect();
         let replication_factor = NonZeroU8::new(self.replication_factor)?;
         let policy = Policy { replication_factor, shards: self.cluster.shards };
-        compute_within(&self.placement, &nodes, &policy, room).ok()
+        compute_within(&self.placement, &nodes, &policy, room, self.may_have_lost_copies()).ok()
+    }
+
+    /// Returns whether a shard with one replica has lost the others, and did not merely begin with one.
+    fn may_have_lost_copies(&self) -> bool {
+        let is_lost = |node: &Node| matches!(node.state, NodeState::Lost | NodeState::Gone);
+        let raises_factor = |job: &Job| {
+            job.is_active() && matches!(job.kind, crate::jobs::Kind::ReplicationFactor { from: 1, .. })
+        };
+        self.nodes.values().any(is_lost) && !self.jobs.all.values().any(raises_factor)
     }
 
     /// Returns the command that frees the address of a valid `start`, if another member is registered there. It is an

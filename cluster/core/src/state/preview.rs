@@ -35,6 +35,12 @@ impl State {
                 *to.entry(node).or_default() += step.bytes;
             }
         }
+
+        let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
+        if let Some(target) = &target {
+            target.shards.iter().flatten().for_each(|node| *held.entry(*node).or_default() += 1);
+            target.blocked.iter().for_each(|(_, node)| *held.entry(*node).or_default() -= 1);
+        }
         Ok(Preview {
             copies: moves.iter().filter(|step| step.to.is_some()).count() as u64,
             bytes: to.values().sum(),
@@ -42,7 +48,9 @@ impl State {
             fewest_live: all.fewest_live,
             others: others.len(),
             stranded: all.stranded,
-            shortfall: target.and_then(|target| target.shortfall()),
+            shortfall: target.as_ref().and_then(|target| target.shortfall()),
+            shortage: target.and_then(|target| target.shortage),
+            held,
             moves,
         })
     }

@@ -80,7 +80,8 @@ fn a_placement_with_strangers_or_without_copies_is_refused() {
             nodes: Vec::new(),
             shards: shards.into_iter().map(|replicas| replicas.iter().map(|r| r.node).collect()).collect(),
             loads: Vec::new(),
-            full: Default::default(),
+            blocked: Default::default(),
+            shortage: None,
             copies: 1,
         };
         let placement = Placement::empty(4).unwrap().adopt(&target).adopt(&target);

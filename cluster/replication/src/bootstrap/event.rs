@@ -19,8 +19,10 @@ pub struct Options {
     pub imports_max: usize,
     /// Timeout for a request to a peer.
     pub timeout_ms: u32,
-    /// Delay before deleting a shard that this node has given up. Must exceed the duration of queries in progress.
+    /// Delay before deleting a shard that this node has given up.
     pub forget_after_ms: u64,
+    /// The same while the node is short of disk space. Both must exceed the duration of queries in progress.
+    pub forget_soon_ms: u64,
 }
 
 impl Default for Options {
@@ -33,6 +35,7 @@ impl Default for Options {
             imports_max: 32,
             timeout_ms: 15_000,
             forget_after_ms: 600_000,
+            forget_soon_ms: 60_000,
         }
     }
 }

@@ -109,7 +109,7 @@ pub(super) struct Fill {
     /// Ids of the blocks that no peer can supply any more, whose partial imports must be removed.
     pub dropped: Vec<u128>,
     pub tally: Tally,
-    /// Whether the move was cancelled or superseded, so that the result is not reported.
+    /// Whether the move was cancelled or superseded, or must wait for room, so that the result is not reported.
     pub is_stopped: bool,
     /// The reason for ending early, if any.
     pub failure: Option<String>,

@@ -1,5 +1,6 @@
 //! Tracks the shards that this node no longer replicates, and schedules the deletion of their local data.
 
+use super::event::Options;
 use cluster_core::health::Problem;
 use cluster_core::placement::Phase;
 use cluster_core::view::{Peer, View};
@@ -30,18 +31,28 @@ fn is_intact(peer: &Peer) -> bool {
     })
 }
 
-/// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.
+/// A shard that was given up.
+#[derive(Clone, Copy)]
+struct Wait {
+    /// The epoch of that change.
+    since: u64,
+    /// Time at which this node learned of it.
+    known_ms: u64,
+    /// Time before which the deletion is not repeated.
+    again_ms: u64,
+}
+
 #[derive(Default)]
-pub(super) struct GivenUp(BTreeMap<Shard, (u64, u64)>);
+pub(super) struct GivenUp(BTreeMap<Shard, Wait>);
 
 impl GivenUp {
-    pub fn see(&mut self, now_ms: u64, view: &View, after_ms: u64) {
+    pub fn see(&mut self, now_ms: u64, view: &View) {
         let shards = (0..view.shards()).map(|shard| Shard(shard as u16));
         let given_up = shards.filter_map(|shard| {
             let since = view.placement.changed(shard);
             is_given_up(view, shard, since).then(|| {
-                let known = self.0.get(&shard).filter(|(known, _)| *known == since);
-                (shard, known.copied().unwrap_or((since, now_ms + after_ms)))
+                let known = self.0.get(&shard).filter(|wait| wait.since == since);
+                (shard, known.copied().unwrap_or(Wait { since, known_ms: now_ms, again_ms: 0 }))
             })
         });
         self.0 = given_up.collect();
@@ -49,17 +60,24 @@ impl GivenUp {
 
     /// Returns the shards that are due for deletion, and reschedules them. A shard is kept unless all its holders are
     /// [intact](is_intact) and it has no open gap, because this copy may have rows that they have lost.
-    pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
+    pub fn due(&mut self, now_ms: u64, view: &View, options: &Options) -> Vec<(Shard, u64)> {
         let is_held = |shard: Shard| {
             let mut nodes =
                 view.placement.replicas(shard).iter().map(|replica| view.nodes.get(&replica.node));
             nodes.all(|node| node.is_some_and(is_intact)) && view.open_gaps().all(|gap| gap.shard() != shard)
         };
-        let due = self.0.iter_mut().filter(|(shard, (_, due_ms))| *due_ms <= now_ms && is_held(**shard));
-        due.map(|(shard, (since, due_ms))| {
-            *due_ms = now_ms + after_ms.min(AGAIN_MS);
-            (*shard, *since)
-        })
-        .collect()
+        let after_ms = match view.headroom.short_of_disk.contains(&view.me) {
+            true => options.forget_soon_ms.min(options.forget_after_ms),
+            false => options.forget_after_ms,
+        };
+
+        let mut due = Vec::new();
+        for (&shard, wait) in &mut self.0 {
+            if now_ms >= wait.again_ms.max(wait.known_ms + after_ms) && is_held(shard) {
+                wait.again_ms = now_ms + options.forget_after_ms.min(AGAIN_MS);
+                due.push((shard, wait.since));
+            }
+        }
+        due
     }
 }

@@ -35,6 +35,8 @@ const GRACE_MS: u64 = 2_000;
 const ROUNDS_MAX: u32 = 3;
 /// Delay before a shard transfer lists the peers' blocks again.
 const ROUND_MS: u64 = 3_000;
+/// Delay before a shard transfer starts again after a block has found no room on the disk.
+const ROOM_MS: u64 = 30_000;
 /// Interval between measurements of the transfer rate.
 const RATE_MS: u64 = 1_000;
 
@@ -89,6 +91,8 @@ struct Coming {
     since: u64,
     /// Bytes received, set once the shard's transfer has ended.
     ended: Option<u64>,
+    /// Time before which its transfer asks no peer.
+    not_before_ms: u64,
 }
 
 /// The bootstrap state machine of one node.
@@ -136,7 +140,7 @@ impl Machine for Bootstrap {
             }
             Event::Done { token, done } => {
                 if let Some(work) = self.works.remove(&token) {
-                    self.done(work, done, effects);
+                    self.done(now_ms, work, done, effects);
                 }
             }
         }
@@ -230,7 +234,7 @@ impl Bootstrap {
             }
         }
         if let Some(view) = &self.view {
-            let due = self.given_up.due(now_ms, view, self.options.forget_after_ms);
+            let due = self.given_up.due(now_ms, view, &self.options);
             effects.extend((!due.is_empty()).then_some(Effect::Report(Report::Forget(due))));
         }
         let elapsed = now_ms.saturating_sub(self.measured.0);
@@ -245,7 +249,7 @@ impl Bootstrap {
 
     fn see(&mut self, now_ms: u64, view: Arc<View>, effects: &mut Vec<Effect>) {
         self.follow(now_ms, &view);
-        self.given_up.see(now_ms, &view, self.options.forget_after_ms);
+        self.given_up.see(now_ms, &view);
         if self.view.is_none() {
             // On the first view, remove leftover partial imports, except for shards that are still moving here.
             let all = (0..view.shards()).map(|shard| Shard(shard as u16));
@@ -293,7 +297,7 @@ impl Bootstrap {
             (self.ended, self.filled, self.measured) = (Tally::default(), 0, (now_ms, 0));
         }
         for (shard, since) in moves {
-            self.coming.entry(shard).or_insert(Coming { since, ended: None });
+            self.coming.entry(shard).or_insert(Coming { since, ended: None, not_before_ms: 0 });
         }
     }
 
@@ -493,7 +497,7 @@ impl Bootstrap {
         effects.push(Effect::Log { level: Level::Warn, text });
     }
 
-    fn done(&mut self, work: Work, done: Done, effects: &mut Vec<Effect>) {
+    fn done(&mut self, now_ms: u64, work: Work, done: Done, effects: &mut Vec<Effect>) {
         self.writes -= usize::from(matches!(work.task, Task::Write(..)));
         let Some(of) = work.of else {
             self.is_swept = true;
@@ -550,7 +554,14 @@ impl Bootstrap {
             (Task::Begin(key, _) | Task::Write(key, ..) | Task::Finish(key), Done::Interrupted) => {
                 fill.postpone(key);
             }
-            (_, Done::Failed(why)) => fill.failure = Some(why),
+            // The block's rows would not fit either, so the move waits for room or for its cancellation.
+            (_, Done::NoRoom(why)) if fill.period.is_none() => {
+                let text = format!("cannot copy shard {} for now: {why}", fill.shard.0);
+                effects.push(Effect::Log { level: Level::Warn, text });
+                (fill.is_stopped, fill.failure) = (true, Some(why));
+                self.coming.entry(of.0).and_modify(|coming| coming.not_before_ms = now_ms + ROOM_MS);
+            }
+            (_, Done::NoRoom(why) | Done::Failed(why)) => fill.failure = Some(why),
             (_, done) => fill.failure = Some(format!("BUG: {done:?} does not match the pending operation")),
         }
     }
@@ -601,9 +612,10 @@ impl Bootstrap {
                 self.waiting().map(|shard| (sources(&view, shard).len(), shard)).collect();
             waiting.sort_unstable();
             for (_, shard) in waiting.into_iter().take(FILLS_MAX - self.fills.len()) {
-                let Some(since) = self.coming.get(&shard).map(|coming| coming.since) else { continue };
-                let number = self.token();
-                self.fills.insert(shard, Fill::new(shard, since, number, &sources(&view, shard)));
+                let Some(&Coming { since, not_before_ms, .. }) = self.coming.get(&shard) else { continue };
+                let mut fill = Fill::new(shard, since, self.token(), &sources(&view, shard));
+                fill.phase = Phase::Listing { not_before_ms };
+                self.fills.insert(shard, fill);
             }
         }
         let mut order: Vec<(usize, Shard)> =

@@ -67,6 +67,8 @@ pub enum Done {
     Refused(String),
     /// The import must begin again, for example after a deletion.
     Interrupted,
+    /// The disk has no room for the block.
+    NoRoom(String),
     /// The operation failed locally.
     Failed(String),
 }
@@ -77,6 +79,7 @@ pub fn perform(replica: &dyn Replica, local: BootstrapWork) -> Done {
         Ok(done) => done,
         Err(error @ Error::Corrupt { .. }) => Done::Refused(error.to_string()),
         Err(Error::Busy(Busy::ConcurrentDeletion | Busy::ImportNotStarted)) => Done::Interrupted,
+        Err(Error::ReadOnly { reason }) if replica.sealed().is_some() => Done::NoRoom(reason),
         Err(error) => Done::Failed(error.to_string()),
     }
 }

@@ -8,8 +8,9 @@ use crate::Error;
 use api::{OperationRequest, Throttle};
 use cluster_core::health::Problem;
 use cluster_core::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
-use cluster_core::placement::NodeId;
+use cluster_core::placement::{NodeId, Resource};
 use cluster_core::state::{Command, Outcome};
+use cluster_core::usage::Fullest;
 use cluster_core::view::{Health, Peer, View};
 use cluster_node::Status;
 
@@ -38,7 +39,7 @@ impl Cluster {
         request: &OperationRequest,
     ) -> Result<api::JobAnswer, Error> {
         self.env.cluster.catch_up().await?;
-        let (kind, lost, Preview { copies, bytes, shortfall, .. }) =
+        let (kind, lost, Preview { copies, bytes, shortfall, shortage, .. }) =
             self.preview(&self.env.cluster.view(), operation, request).await?;
         let by = request.by.as_deref().unwrap_or("http").chars().take(BY_CHARS_MAX).collect();
         let (epoch, at_ms) = (request.epoch, self.now_ms());
@@ -53,7 +54,8 @@ impl Cluster {
                 Some(format!("node {node} ({}) {}", peer.address, problem.predicates().0))
             });
             let shortfall = shortfall.filter(|_| kind.empties().is_some() && !lost);
-            job.waits_for = shortfall.or(hindrance).or(job.waits_for.take());
+            let shortage = shortage.map(|shortage| format!("the cluster has {shortage}"));
+            job.waits_for = shortfall.or(hindrance).or(shortage).or(job.waits_for.take());
         }
         Ok(answer)
     }
@@ -391,7 +393,19 @@ fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Pre
         stranded_shards: preview.stranded.iter().map(|shard| shard.0).collect(),
         shortfall: preview.shortfall.clone(),
         leaving: node(kind.leaving()),
-        warnings: Vec::new(),
+        fullest: status.usage.fullest_with(&preview.held).map(|Fullest { node, resource, share }| {
+            api::Fullest {
+                node: node.to_string(),
+                resource: match resource {
+                    Resource::Disk => api::Resource::Disk,
+                    Resource::Series => api::Resource::Series,
+                },
+                share,
+            }
+        }),
+        warnings: Vec::from_iter(
+            preview.shortage.as_ref().map(|shortage| format!("the job would wait, with {shortage}")),
+        ),
     }
 }
 

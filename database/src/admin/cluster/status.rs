@@ -3,6 +3,7 @@
 use super::Cluster;
 use super::{autopilot, jobs};
 use cluster_core::advice::advice;
+use cluster_core::headroom::{Headroom, Rebuild};
 use cluster_core::health::Problem;
 use cluster_core::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
 use cluster_core::safety;
@@ -69,6 +70,7 @@ fn cluster(
         title: safety.title().to_owned(),
         summary,
         advice: advice(view, shard_series.unwrap_or(0)),
+        headroom: Some(headroom(&view.headroom)),
         cluster: format!("{:032x}", view.cluster),
         me: view.me.to_string(),
         leader: view.leader.map(|leader| leader.to_string()),
@@ -90,9 +92,23 @@ fn cluster(
     }
 }
 
+fn headroom(headroom: &Headroom) -> api::Headroom {
+    let rebuild = |rebuild: &Rebuild| match rebuild {
+        Rebuild::Fits => api::Rebuild::Fits,
+        Rebuild::TooFewNodes => api::Rebuild::TooFewNodes,
+        Rebuild::NoRoom(_) => api::Rebuild::NoRoom,
+    };
+    api::Headroom {
+        node: rebuild(&headroom.node),
+        zone: headroom.zone.as_ref().map(rebuild),
+        summary: headroom.to_string(),
+    }
+}
+
 fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::CopyCounts) -> api::Member {
     let seen = status.health.iter().find(|(node, _)| *node == id).map(|(_, seen)| seen);
     let report = seen.map(|seen| seen.beat.report);
+    let usage = status.usage.nodes.get(&id).filter(|_| peer.health != Health::Down);
     api::Member {
         id: id.to_string(),
         zone: peer.zone.to_string(),
@@ -143,6 +159,11 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
             total_bytes: report.disk_total,
             reserve_bytes: peer.reserve_bytes,
         }),
+        fullness: api::Fullness {
+            disk: usage.and_then(|usage| usage.disk).map(|gauge| gauge.used),
+            series: usage.and_then(|usage| usage.series).map(|gauge| gauge.used),
+        },
+        snapshots: usage.and_then(|usage| usage.snapshots).map(crate::admin::node::snapshot_totals),
     }
 }
 

@@ -1,7 +1,8 @@
 //! The series limit: decides which series become active.
 //!
-//! A series is *active* from its first current sample until a stale marker, its deletion, or an eighth of a block window
-//! of running time without samples. Only active series take a place under the limit, and their rows are never refused.
+//! A series is *active* from its first current sample until a stale marker, its deletion, the cut-over of its shard
+//! to another node, or an eighth of a block window of running time without samples. Only active series take a place under
+//! the limit, and their rows are never refused.
 //!
 //! There are two limits, a number of series and their memory. The last tenth of each is a reserve: there, a metric is
 //! refused once its recent growth is as large as the room that is left. The fastest growing metrics are therefore
@@ -19,7 +20,7 @@ use crate::head::{self, Rebuild, Tick};
 use crate::shard::{SLOTS_PER_LOCK, ShardStore};
 use foldhash::quality::FixedState;
 use model::labels::{METRIC_NAME, Pairs};
-use model::{Busy, Clock, Shard, Share, namespace};
+use model::{Busy, Clock, Holding, Occupancy, SeriesLoad, Shard, Share, namespace};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -177,6 +178,7 @@ impl Admission {
         budget: &Budget,
         counted: &mut Counted,
         shard: Shard,
+        holding: Holding,
         labels: &[u8],
     ) -> Verdict {
         let (namespace, name) = (namespace::of(labels), String::from_utf8_lossy(metric_of(labels)));
@@ -202,7 +204,8 @@ impl Admission {
             return Verdict::Wait(reason);
         }
         let of_memory = head::weight(labels.len()) as f64 / budget.bytes_at(Level::ActiveSeries) as f64;
-        if !growth.admit(metric, of_memory.max(1.0 / self.series_max as f64), free) {
+        let is_moved = holding == Holding::Arriving && free > 0.0;
+        if !is_moved && !growth.admit(metric, of_memory.max(1.0 / self.series_max as f64), free) {
             return Verdict::Refuse;
         }
         budget.active_series.fetch_add(1, Relaxed);
@@ -261,7 +264,16 @@ impl Engine {
         is_refusing.then(|| SeriesLimit { active: self.active_series(), key, is_full })
     }
 
-    /// Releases the places of the series that have become idle, once per tick.
+    /// See [`model::Replica::occupancy`].
+    pub(in crate::engine) fn measure_occupancy(&self) -> Occupancy {
+        let limit =
+            SeriesLoad { count: self.admission.series_max, bytes: self.budget.bytes_at(Level::ActiveSeries) };
+        let shards = self.shards.iter().map(|shard| (shard.number, shard.state.lock().counted.active()));
+        let shards = shards.filter(|(_, load)| load.count > 0).collect();
+        Occupancy { limit, shards, snapshots: self.snapshot_totals() }
+    }
+
+    /// Releases the places of the series whose shard has left, and once per tick of those that have become idle.
     pub(in crate::engine) fn release_idle(
         &self,
         _only_maintenance: &crate::engine::blocks::flush::Maintenance,
@@ -273,9 +285,15 @@ impl Engine {
             let refused = self.admission.refused_metric(&self.budget);
             self.admission.growth.lock().halve(refused.map(|metric| hash(metric.as_bytes())));
         }
-        for shard in self.shards.iter().filter(|_| now != before) {
+        for shard in &self.shards {
+            let has_left = *shard.holding.lock() == Holding::Left;
+            let until = match has_left && shard.state.lock().head.active_count() > 0 {
+                true => Tick::MAX,
+                false if now != before => now,
+                false => continue,
+            };
             let mut has_lapsed = false;
-            drop(shard.in_steps(|head, slots| has_lapsed |= head.lapse(slots, now)));
+            drop(shard.in_steps(|head, slots| has_lapsed |= head.lapse(slots, until)));
             if has_lapsed {
                 self.drop_unused(shard, UNUSED_SHARE_MAX);
             }

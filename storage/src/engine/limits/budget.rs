@@ -15,7 +15,7 @@ use crate::block::FLOAT_BYTES;
 use crate::engine::Engine;
 use crate::engine::blocks::flush;
 use crate::head::Head;
-use model::{Batch, Ledger, Pressure, Reservation, Share};
+use model::{Batch, Ledger, Pressure, Reservation, SeriesLoad, Share};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Granularity of a head's reservation, so that most appends touch no shared counter.
@@ -49,6 +49,12 @@ pub(crate) struct Counted {
     /// The head's sample bytes at the last update.
     sample_bytes: usize,
     reservation: Reservation,
+}
+
+impl Counted {
+    pub(in crate::engine) fn active(&self) -> SeriesLoad {
+        SeriesLoad { count: self.active_series, bytes: self.active_bytes }
+    }
 }
 
 impl Budget {

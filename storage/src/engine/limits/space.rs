@@ -3,6 +3,7 @@
 use crate::Result;
 use crate::engine::Engine;
 use crate::engine::blocks::flush;
+use crate::engine::snapshots::describe_snapshots;
 use crate::shard::ShardStore;
 
 /// Upper bound of [`Engine::free_floor`].
@@ -44,8 +45,9 @@ impl Engine {
         };
         Ok((free < reserve).then(|| {
             let [free, reserve] = [free, reserve].map(crate::directory::print_size);
+            let snapshots = describe_snapshots(self.snapshot_totals()).map_or(String::new(), |text| format!("{text}, or "));
             format!(
-                "the disk of {} has {free} free, less than the reserve of {reserve} (`limits.disk_free_min`); {remedy}",
+                "the disk of {} has {free} free, less than the reserve of {reserve} (`limits.disk_free_min`); {snapshots}{remedy}",
                 self.dir.path.display()
             )
         }))

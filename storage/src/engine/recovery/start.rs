@@ -230,6 +230,7 @@ impl<'a> Start<'a> {
             deleted: DeletionLock::new(deleted),
             metadata: MetadataStore::new(replayed.metadata, options.metadata_max, budget),
             exemplars,
+            snapshots: Default::default(),
             caches: self.caches,
             tasks,
             counters: Counters { series: series.into(), ..Counters::default() },
@@ -267,7 +268,11 @@ impl<'a> Start<'a> {
                 digests: Digests::default(),
                 summarized: Default::default(),
             };
-            shards.push(ShardStore { number: Shard(shards.len() as u16), state: Mutex::new(state) });
+            shards.push(ShardStore {
+                number: Shard(shards.len() as u16),
+                state: Mutex::new(state),
+                holding: Mutex::new(model::Holding::Held),
+            });
         }
         shards.into()
     }

@@ -148,6 +148,16 @@ impl Replica for Engine {
         self.series_limit().is_some()
     }
 
+    fn occupancy(&self) -> model::Occupancy {
+        self.measure_occupancy()
+    }
+
+    fn set_holding(&self, shard: Shard, holding: model::Holding) {
+        if let Ok(shard) = self.shard(shard) {
+            *shard.holding.lock() = holding;
+        }
+    }
+
     fn is_read_only(&self) -> bool {
         self.read_only().is_some()
     }

@@ -1,50 +1,109 @@
-//! Names the metric and the label that cause a cardinality explosion.
+//! Names the cause of refused series: one metric that explodes by a label, or many metrics that grow together.
 
 use crate::engine::Engine;
 use crate::engine::limits::admission::EXPLOSION_SERIES_MIN;
 use crate::postings;
 use model::labels::{Iter, METRIC_NAME};
 use model::{Matcher, namespace};
-use std::collections::{BTreeMap, HashSet};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of a metric's newest series whose labels are compared.
+/// Number of a metric's newest series whose labels are compared with those of as many of its oldest.
 const SAMPLE_SERIES: usize = 256;
+/// Number of a label's new values that are looked up in other metrics.
+const SAMPLE_VALUES: usize = 16;
 
 /// A metric whose new series are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explosion {
     pub namespace: String,
     pub metric: String,
-    /// The label with the most distinct values among the metric's newest series.
+    /// The label with the most new values among the metric's newest series.
     pub label: String,
     /// Number of the metric's series in memory.
     pub series: u64,
 }
 
+/// The way in which the refused series grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Growth {
+    Explosion(Explosion),
+    /// Most series with the new values of `label` belong to other metrics, as when hosts are added.
+    Broad {
+        namespace: String,
+        label: String,
+    },
+}
+
 impl Engine {
-    /// Returns the metric with the most refused series while they are refused, unless it has only a few series.
+    /// Returns the metric with the most refused series while they are refused, if it is the cause.
     pub fn explosion(&self) -> Option<Explosion> {
+        match self.growth()? {
+            Growth::Explosion(explosion) => Some(explosion),
+            Growth::Broad { .. } => None,
+        }
+    }
+
+    /// Examines the metric with the most refused series while they are refused, unless it has only a few series.
+    pub fn growth(&self) -> Option<Growth> {
         let qualified = self.admission.refused_metric(&self.budget)?;
         let (namespace, metric) = namespace::unqualify(&qualified);
-        let selector = namespace::confine(namespace, &[Matcher::equal(METRIC_NAME, metric)]);
-        let (hasher, mut series, mut sampled) = (RandomState::new(), 0, 0);
-        let mut values: BTreeMap<String, HashSet<u64>> = BTreeMap::new();
+        let of_metric = Matcher::equal(METRIC_NAME, metric);
+        let count = |matchers: &[Matcher]| self.count_in_heads(&namespace::confine(namespace, matchers));
+        let series = count(std::slice::from_ref(&of_metric))?;
+        if series < u64::from(EXPLOSION_SERIES_MIN) {
+            return None;
+        }
+
+        let values = self.new_values(&namespace::confine(namespace, std::slice::from_ref(&of_metric)))?;
+        let (label, values) = values.into_iter().rev().max_by_key(|(_, values)| values.len())?;
+        let has_value =
+            Matcher::any_of(&label, values.iter().take(SAMPLE_VALUES).map(String::as_str)).ok()?;
+        let is_broad = count(std::slice::from_ref(&has_value))? >= 2 * count(&[of_metric, has_value])?;
+
+        let namespace = namespace.to_owned();
+        Some(match is_broad {
+            true => Growth::Broad { namespace, label },
+            false => Growth::Explosion(Explosion { namespace, metric: metric.to_owned(), label, series }),
+        })
+    }
+
+    fn count_in_heads(&self, selector: &[Matcher]) -> Option<u64> {
+        let of_shard = |shard: &crate::shard::ShardStore| {
+            Some(postings::resolve(&shard.state.lock().head.index, selector).ok()?.len() as u64)
+        };
+        self.shards.iter().map(of_shard).sum()
+    }
+
+    /// Returns, by label, the values that the newest matching series have and the oldest lack.
+    fn new_values(&self, selector: &[Matcher]) -> Option<BTreeMap<String, BTreeSet<String>>> {
+        let mut newest = BTreeSet::new();
+        let mut oldest = BTreeSet::new();
+        let mut sampled = 0;
         for shard in &self.shards {
             let state = shard.state.lock();
             let index = &state.head.index;
-            let slots = postings::resolve(index, &selector).ok()?;
-            series += slots.len() as u64;
+            let slots = postings::resolve(index, selector).ok()?;
+            let labels = |slot: &u32| {
+                let pairs = index.labels_in(*slot).flat_map(|label| Iter::new(index.label(label)));
+                pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))
+            };
+
             // A shard has a random sample of the series, in the order of their creation.
-            for &slot in slots.iter().rev().take(SAMPLE_SERIES - sampled) {
-                sampled += 1;
-                for (name, value) in index.labels_in(slot).flat_map(|label| Iter::new(index.label(label))) {
-                    values.entry(name.to_owned()).or_default().insert(hasher.hash_one(value));
-                }
+            let count = slots.len().div_ceil(2).min(SAMPLE_SERIES - sampled);
+            newest.extend(slots.iter().rev().take(count).flat_map(labels));
+            oldest.extend(slots.iter().take(count.min(slots.len() - count)).flat_map(labels));
+            sampled += count;
+            if sampled == SAMPLE_SERIES {
+                break;
             }
         }
-        let (label, _) = values.into_iter().rev().max_by_key(|(_, values)| values.len())?;
-        let (namespace, metric) = (namespace.to_owned(), metric.to_owned());
-        (series >= u64::from(EXPLOSION_SERIES_MIN)).then_some(Explosion { namespace, metric, label, series })
+
+        let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        // Series that combine old values have no new one.
+        let has_new = !newest.is_subset(&oldest);
+        for (name, value) in newest.into_iter().filter(|pair| !has_new || !oldest.contains(pair)) {
+            values.entry(name).or_default().insert(value);
+        }
+        Some(values)
     }
 }

@@ -19,6 +19,8 @@ pub enum Check {
     Safe,
     /// While one node is sick, the others answer every request, name it, and take its copies.
     Sickness,
+    /// No move overfills a node, moves end, and the status tells the truth about the room.
+    Room,
     /// Blocks copied from peers are intact.
     CopiedBlocks,
     /// A replica serves only under its own placement, and never from damaged data.

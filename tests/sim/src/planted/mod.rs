@@ -37,6 +37,7 @@ fn first_seed(bug: Bug) -> u64 {
         _ if bug >= SkipRestore => crate::rules::FIRST_SEED,
         _ if (AgreeAlone..TrustSender).contains(&bug) => crate::history::FIRST_SEED,
         ExpireUnsummarized | KeepStaleSummaries | SummariesIgnoreHead => crate::history::FIRST_SEED,
+        IgnoreSeriesRoom => crate::full::FIRST_SEED,
         RestartScan => crate::large::FIRST_SEED,
         DropUnreadable => crate::outage::FIRST_SEED,
         SkipSalvage | TrustDamagedPeers => crate::rot::FIRST_SEED,

@@ -79,6 +79,7 @@ planted! {
     the_last_copy_is_not_removed: RemoveAnyway;
     who_was_removed_stops: StayAfterRemoval;
     copies_are_spread_over_failure_domains: IgnoreDomains;
+    a_rebuild_leaves_the_reserve_of_series: IgnoreSeriesRoom;
     operations_are_bound_to_their_epoch: SkipOperationEpoch;
     what_is_asked_again_is_begun_once: BeginTwice;
     a_job_ends_when_another_takes_its_place: KeepOutdone;

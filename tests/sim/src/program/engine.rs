@@ -153,6 +153,9 @@ impl Process {
         if mix(out.env.swarm.seed ^ mix(67)).is_multiple_of(3) {
             options.catalog_index_bytes_min = 0;
         }
+        if let Some(&series_max) = out.env.swarm.series_limits.get(out.me) {
+            crate::full::configure_engine(&mut options, series_max);
+        }
         options.retention_ms = out.env.swarm.retention_ms;
         if out.env.outside.is_some() {
             database::namespace::configure_engine(&mut options, view, &super::server::settings());

@@ -92,7 +92,11 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
         // The parts of a write are sent in turn, and a restore must fit its batches into the write timeout.
         bounds.frame_bytes_max = if out.env.outside.is_some() { 4 << 10 } else { 512 };
     }
+    bootstrap.forget_soon_ms = READ_TIMEOUT.as_millis() as u64;
     swarm.capacities.apply(&mut options);
+    if !swarm.series_limits.is_empty() {
+        crate::full::configure_node(&mut options, out.disk.contents(), swarm.seed);
+    }
     options
 }
 

@@ -57,6 +57,14 @@ export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
           <Prose text={autopilot.held} />
         </Notice>
       )}
+      {cluster.headroom && nodes.length > 1 && (
+        <Notice
+          tone={[cluster.headroom.node, cluster.headroom.zone].includes("no_room") ? "warn" : "info"}
+          title="Headroom:"
+        >
+          <Prose text={cluster.headroom.summary} />.
+        </Notice>
+      )}
       {/* An older node gives no advice. */}
       {cluster.advice?.map((text) => (
         <Notice key={text} tone="info" title="Advice:">

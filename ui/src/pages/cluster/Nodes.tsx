@@ -63,6 +63,12 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
           It <Prose text={node.why} />.
         </p>
       )}
+      {node.snapshots && node.snapshots.count > 0 && (
+        <p>
+          {plural(node.snapshots.count, "snapshot")} with {bytes(node.snapshots.own_bytes)} that nothing else
+          uses.
+        </p>
+      )}
       {node.filling && (
         <p>
           Receiving {plural(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}.
@@ -99,7 +105,13 @@ function toneOf({ health, state, impaired }: Member): Tone {
   return state === "up" ? "good" : "info";
 }
 
-function Usage({ node: { disk, load }, memory: { used, limit } }: { node: Member; memory: Memory }) {
+function Usage({
+  node: { disk, load, fullness },
+  memory: { used, limit },
+}: {
+  node: Member;
+  memory: Memory;
+}) {
   const line = (name: string, share: number, text: string) => (
     <>
       <small>{name}</small>
@@ -107,6 +119,8 @@ function Usage({ node: { disk, load }, memory: { used, limit } }: { node: Member
       <span class="number">{text}</span>
     </>
   );
+  // An older node reports no fullness.
+  const series = fullness?.series;
   return (
     <div class="usage">
       {line(
@@ -115,6 +129,7 @@ function Usage({ node: { disk, load }, memory: { used, limit } }: { node: Member
         disk ? `${bytes(disk.free_bytes)} free` : "–",
       )}
       {line("Memory", used && limit ? used / limit : 0, used ? bytes(used) : "–")}
+      {line("Series", series ?? 0, series == null ? "–" : percent(series))}
       {line("Load", load ?? 0, load == null ? "–" : percent(Math.min(load, 1)))}
     </div>
   );

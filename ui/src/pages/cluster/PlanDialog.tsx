@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { api, type Operation } from "../../api/client";
 import { useAction, useLoad } from "../../api/hooks";
 import type { ClusterStatus, Member, OperationRequest, Plan } from "../../api/types";
-import { bytes, capitalize, count, elapsed, plural, shortIds } from "../../lib/format";
+import { bytes, capitalize, count, elapsed, percent, plural, shortIds } from "../../lib/format";
 import { link } from "../../lib/route";
 import { Figures } from "../../parts/Card";
 import { Select } from "../../parts/controls";
@@ -123,6 +123,8 @@ function PlanDetails({ plan }: { plan: Plan }) {
           Data: bytes(plan.bytes),
           Time: time,
           "Fewest live copies meanwhile": plan.fewest_live_copies,
+          "Fullest node afterwards":
+            plan.fullest && `${percent(plan.fullest.share)} of its ${plan.fullest.resource}`,
         }}
       />
       {plan.shortfall && (

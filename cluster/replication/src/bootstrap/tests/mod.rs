@@ -334,15 +334,31 @@ fn a_fill_that_is_stopped_leaves_nothing_and_can_begin_again() {
 }
 
 #[test]
+fn move_waits_for_room_instead_of_fetching_rows() {
+    let mut net = Net::new(14);
+    net.populate(3, 1 << 20);
+    net.fill_all();
+    net.run(100);
+
+    net.me.fail(Some(Error::ReadOnly { reason: "the disk is full".into() }));
+    net.run(100_000);
+    assert!(net.filled.is_empty());
+
+    net.me.fail(None);
+    net.run_until_filled(ALL.len());
+    assert!(is_whole(&net.filled) && net.is_equal_to(1) && net.me.imports().0 == 0);
+}
+
+#[test]
 fn what_cannot_be_done_here_ends_the_fill_and_says_why() {
     let mut net = Net::new(14);
     net.populate(3, 1 << 20);
     net.fill_all();
     net.run(100);
-    net.me.fail(Some(Error::ReadOnly { reason: "the disk is full".into() }));
+    net.me.fail(Some(Error::Io { op: "write", path: "block".into(), message: "it is broken".into() }));
     net.run_until_filled(ALL.len());
     assert!(
-        net.filled.iter().all(|filled| filled.failure.as_ref().is_some_and(|why| why.contains("is full")))
+        net.filled.iter().all(|filled| filled.failure.as_ref().is_some_and(|why| why.contains("is broken")))
     );
     net.me.fail(None);
     net.filled.clear();
@@ -425,6 +441,24 @@ fn a_given_up_shard_is_kept_until_every_holder_reports_intact_data() {
     assert!(!is_kept_while(&|peer| {
         peer.verdict.problems = [Problem::ReadOnly, Problem::SeriesLimit].into();
     }));
+}
+
+#[test]
+fn node_that_is_short_of_disk_deletes_a_given_up_shard_early() {
+    let mut net = Net::with_copies(16, 3);
+    let coming = net.bring_copies();
+    net.populate(2, 0);
+    net.run_until_filled(coming.len());
+    let shard = coming[0];
+    net.change(Change::Cancel { shard, since: net.view.placement.changed(shard) });
+    net.run(20_000);
+    assert_ne!(net.me.digest(shard, TimeRange::ALL).unwrap(), Digest::default());
+
+    let mut view = (*net.view).clone();
+    view.headroom.short_of_disk.insert(view.me);
+    net.show(view);
+    net.run(2_000);
+    assert_eq!(net.me.digest(shard, TimeRange::ALL).unwrap(), Digest::default());
 }
 
 #[test]

@@ -27,6 +27,7 @@ pub fn options() -> Options {
         imports_max: 4,
         timeout_ms: 2_000,
         forget_after_ms: 60_000,
+        forget_soon_ms: 10_000,
     }
 }
 

@@ -1,5 +1,4 @@
-//! Snapshots: point-in-time copies of the data directory, made of hard links to the block files. A snapshot copies no
-//! block data, and uses space only for blocks that the engine has since deleted.
+//! Takes a snapshot.
 //!
 //! ```text
 //! flush ─▶ <to>/blocks/ ─▶ <to>/wal/ with metric metadata ─▶ <to>/exemplars/ ─▶ contents ─▶ identity
@@ -7,10 +6,10 @@
 //!
 //! The identity is written last. Data without an identity is refused, so a partial snapshot cannot be used.
 
-use super::Engine;
-use super::blocks::flush::Maintained;
-use super::damage::contents;
 use crate::directory::Directory;
+use crate::engine::Engine;
+use crate::engine::blocks::flush::Maintained;
+use crate::engine::damage::contents;
 use crate::{Result, coverage, identity};
 use disk::log::{self, Log};
 use model::ShardSet;
