@@ -308,19 +308,27 @@ impl Run<'_> {
         self.act(peers.map(|peer| Action::AllowRequests(owner, peer)));
         self.act([Action::Join(links)]);
         self.act(all.map(Action::Start));
-        self.pass(20_000);
-        self.pass_until(RECOVERY_MS_MAX, owner, |all| {
-            all.iter().all(|one| {
-                one.problem.is_none() && one.turns_missed == 0 && one.postponed_since_ms().is_none()
-            })
-        });
+        self.await_recovery(owner);
         // Pending alerts fire meanwhile.
         self.pass(60_000);
     }
 
+    /// Runs the world until `machine` reports that the groups have recorded their missed turns.
+    fn await_recovery(&mut self, machine: Machine) {
+        self.pass(20_000);
+        self.pass_until(RECOVERY_MS_MAX, machine, |all| {
+            all.iter().all(|one| {
+                one.problem.is_none() && one.turns_missed == 0 && one.postponed_since_ms().is_none()
+            })
+        });
+    }
+
     /// Reads the recorded series through the cluster, and checks them.
     fn check_history(&mut self) {
+        // The network has lost messages until now, so the last turns may have failed.
         self.world.heal();
+        self.await_recovery(0);
+
         let scene = self.scene.clone();
         let verdict = self.call(0, async move |server| scene::check_history(&scene, server).await);
         self.report(
