@@ -202,14 +202,16 @@ pub(super) fn fit(
     };
     let surviving = |old: &[Replica]| count(old, |state| state != NodeState::Lost);
 
-    // The free room goes to the shards that need it most. Those with a copy under way come last, because they have theirs.
+    // The free room goes to the shards that need it most.
     let mut shards = Vec::from_iter(shards.iter_mut().zip(old.shards()).enumerate());
-    shards.sort_by_cached_key(|(_, (_, old))| {
-        (!old.iter().all(is_complete), surviving(old), count(old, NodeState::has_share))
-    });
+    shards.sort_by_cached_key(|(_, (_, old))| (surviving(old), count(old, NodeState::has_share)));
+    // Shards with a copy under way have their room. If it has shrunk, the first ones lose it. Nodes copy in the order
+    // above, so its reverse cancels the copies that have received the least. Their bytes stay on the disk for a while.
+    let (waiting, begun): (Vec<_>, Vec<_>) =
+        shards.into_iter().partition(|(_, (_, old))| old.iter().all(is_complete));
 
     let mut blocked = BTreeSet::new();
-    for (shard, (chosen, old)) in shards {
+    for (shard, (chosen, old)) in waiting.into_iter().chain(begun.into_iter().rev()) {
         allocator.release(old);
         let mut is_last_copy = saves_last_copies && chosen.len() > 1 && surviving(old) == 1;
         chosen.sort_by_key(|&node| allocator.replica(node, old).is_none());
@@ -420,6 +422,23 @@ mod tests {
             assert_eq!(plan.cancel, [shard]);
             assert!(plan.moves.iter().all(|step| step.waits));
         }
+    }
+
+    #[test]
+    fn copy_that_a_node_makes_last_is_cancelled_first() {
+        let mut nodes = nodes("abcc");
+        let mut placement = balanced(&nodes);
+        nodes[3].state = NodeState::Lost;
+        let planned = |placement: &Placement, space| {
+            let room = Room::from([(NodeId(2), space)]);
+            plan(placement, &compute_within(placement, &nodes, &POLICY, &room, true).unwrap(), |_| 0)
+        };
+        let moves = planned(&placement, Space::UNLIMITED).moves;
+        for &Move { shard, from, to, .. } in &moves[..3] {
+            placement = placement.change(&[Change::Begin { shard, from, to }]).unwrap();
+        }
+
+        assert_eq!(planned(&placement, Space { disk_max: 2, ..disk(1) }).cancel, [moves[2].shard]);
     }
 
     #[test]
