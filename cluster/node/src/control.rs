@@ -381,17 +381,22 @@ pub(super) async fn report(shared: Arc<Shared>) {
         node.disk.refill();
         let mut report = (node.options.report)();
         let Some(data) = node.data() else { return (report, Vec::new()) };
+
         // Disk space is reported only once the data is open: the leader takes it as proof that deletions are applied.
+        let (progress, copies) = data.filled.lock().clone();
         if let Ok(space) = node.vfs.space(&node.options.data_dir) {
-            (report.disk_free, report.disk_total) = (space.free, space.total);
+            // The leader reserves room for the bytes that a move still expects, so they must not count twice.
+            report.disk_free = space.free.saturating_add(progress.bytes_preallocated).min(space.total);
+            report.disk_total = space.total;
         }
         report.damage = u32::try_from(data.replica.damage().len()).unwrap_or(u32::MAX);
         if data.replica.is_read_only() {
             report.disk_free = 0;
         }
+
         let occupancy = data.replica.occupancy();
         node.findings.lock().occupancy = Some(occupancy);
-        (report, data.filled.lock().1.clone())
+        (report, copies)
     });
     if let Ok((report, copies)) = looking.await {
         shared.tell_control(Event::Copying(copies)).await;

@@ -29,11 +29,12 @@ const ZONES: usize = 3;
 const SHARD_SERIES: usize = 12;
 /// Percentages of its series limit that a node uses at first.
 const FULLNESS: [u64; 7] = [40, 55, 65, 72, 80, 88, 95];
-/// Number of old samples of each series, in the runs that limit the disks.
-const OLD_SAMPLES: i64 = 160;
+/// Number of old samples of each series, in the runs that limit the disks. They must outweigh the blocks that a move
+/// flushes from memory, as on real disks.
+const OLD_SAMPLES: i64 = 800;
 const DISK_RESERVE_BYTES: u64 = 4 << 10;
 /// Bytes that a node copies per second. A replica takes no time, or longer than a report of the disk is current.
-const COPY_RATES: [u64; 2] = [0, 8 << 10];
+const COPY_RATES: [u64; 2] = [0, 40 << 10];
 const LOSS_GRACE_MS: u64 = 15_000;
 /// Time without a change of the placement after which it counts as settled.
 const QUIET_MS: u64 = 40_000;

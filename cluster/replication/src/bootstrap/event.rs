@@ -111,6 +111,8 @@ pub struct Progress {
     /// Total bytes received and still expected. Excludes shards whose blocks have not been listed yet.
     pub bytes_total: u64,
     pub bytes_done: u64,
+    /// Disk space that moves have preallocated for bytes that are still expected.
+    pub bytes_preallocated: u64,
     /// Number of blocks imported.
     pub blocks: u64,
     /// Recent transfer rate.

@@ -187,12 +187,14 @@ impl Bootstrap {
         let Tally { bytes_total, bytes_done, blocks } = self.tally();
         let left = u128::from(bytes_total.saturating_sub(bytes_done)) * 1000;
         let eta_ms = left.checked_div(u128::from(self.bytes_per_s)).or((left == 0).then_some(0));
+        let moves = self.fills.values().filter(|fill| fill.period.is_none());
         Progress {
             waiting: self.waiting().count() as u64,
             running: self.fills.len() as u64,
             filled: self.filled,
             bytes_total,
             bytes_done,
+            bytes_preallocated: moves.map(Fill::preallocated_bytes).sum(),
             blocks,
             bytes_per_s: self.bytes_per_s,
             eta_ms: eta_ms.and_then(|ms| u64::try_from(ms).ok()),

@@ -253,6 +253,23 @@ fn shards_with_the_fewest_live_copies_come_first() {
 }
 
 #[test]
+fn begun_files_count_as_preallocated_until_they_are_written() {
+    let mut net = Net::new(12);
+    net.populate(1, 4 << 20);
+    net.options.bytes_per_s = 1 << 20;
+    net.start();
+    net.bring(&[Shard(0)]);
+
+    net.run(1_500);
+    let progress = net.bootstrap.progress();
+    assert!((1..progress.bytes_total).contains(&progress.bytes_done), "{progress:?}");
+    assert_eq!(progress.bytes_done + progress.bytes_preallocated, progress.bytes_total);
+
+    net.run_until_filled(1);
+    assert_eq!(net.bootstrap.progress().bytes_preallocated, 0);
+}
+
+#[test]
 fn the_budget_holds_and_can_be_changed() {
     let mut net = Net::new(11);
     net.populate(20, 1 << 20);
