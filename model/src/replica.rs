@@ -108,7 +108,7 @@ pub trait Replica: Sink + Source {
     /// Returns the limit and the number of the active series. Never waits for the disk.
     fn occupancy(&self) -> Occupancy;
 
-    /// Sets the node's part in a shard, which is [`Holding::Held`] at first. Takes no lock.
+    /// Sets the node's part in a shard, which is [`Holding::Held`] at first. Never waits for the disk.
     fn set_holding(&self, shard: Shard, holding: Holding);
 
     /// Clears the damage record `number`, and deletes its quarantined file. Call this once its range has been durably
@@ -140,8 +140,9 @@ impl Arrival {
 }
 
 /// A node's part in a shard, which decides how the shard's series count towards the node's limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Holding {
+    #[default]
     Held,
     /// The shard is being copied to the node. Its series count, but not as growth, because the cluster already has them.
     Arriving,

@@ -9,10 +9,10 @@
 
 use crate::block;
 use crate::block::catalog::{Catalog, Group};
-use crate::engine::{Additions, Counted, Digests, Summarized};
+use crate::engine::{Additions, Counted, Digests, Summarized, Tenure};
 use crate::head::{Head, Leftover};
 use disk::log::{Log, Position};
-use model::{Holding, Lane, TimeRange};
+use model::{Lane, TimeRange};
 use parking_lot::{Mutex, MutexGuard};
 use std::convert::Infallible;
 use std::ops::{Deref, Range};
@@ -31,7 +31,7 @@ pub(crate) struct ShardStore {
     pub number: model::Shard,
     pub state: Mutex<State>,
     /// Separate from the state, because it is set while a view is accepted. No other lock is taken while it is held.
-    pub holding: Mutex<Holding>,
+    pub tenure: Mutex<Tenure>,
 }
 
 impl ShardStore {

@@ -334,7 +334,7 @@ impl Engine {
         let series = &batch.series[index as usize];
         let State { head, counted, .. } = state;
         let shard = series.id.shard(self.options.shards);
-        let holding = *self.shards[usize::from(shard.0)].holding.lock();
+        let holding = self.admission.holding(&self.shards[usize::from(shard.0)]);
         let is_current = holding != Holding::Left && outcomes.is_current(batch, series);
         let mut admit = |labels: &[u8]| self.admission.admit(&self.budget, counted, shard, holding, labels);
         let verdict = match found {

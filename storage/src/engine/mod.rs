@@ -42,6 +42,7 @@ pub use blocks::flush::Maintained;
 pub(crate) use damage::list::{DamageList, SNAPSHOT};
 pub use damage::scrub::{ScrubProgress, pace};
 pub use limits::admission::SeriesLimit;
+pub(crate) use limits::admission::Tenure;
 pub(crate) use limits::budget::Counted;
 pub use limits::namespaces::{NamespaceOptions, NamespaceRefusal};
 pub use options::{Cardinality, Durability, Options, PastDeletions, Progress, Stats};

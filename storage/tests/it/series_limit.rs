@@ -95,6 +95,20 @@ fn series_of_an_arriving_shard_are_no_growth() {
 }
 
 #[test]
+fn series_of_an_arrived_shard_are_no_growth_until_all_have_been_scraped() {
+    for (later, admitted) in [(5 * MINUTE, LIMIT), (6 * MINUTE, LIMIT / 10 * 9)] {
+        let world = world();
+        let engine = world.open();
+        for holding in [Holding::Arriving, Holding::Held] {
+            (0..engine.shards()).for_each(|shard| engine.set_holding(Shard(shard as u16), holding));
+        }
+
+        world.set_now(NOW + later);
+        assert_eq!(offer(&engine, "large", 0..5_000, NOW + later), admitted);
+    }
+}
+
+#[test]
 fn known_series_keep_their_places_during_a_snapshot() {
     let engine = world().open();
     assert_eq!(offer(&engine, "steady", 0..1_000, NOW), 1_000);

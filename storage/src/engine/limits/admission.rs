@@ -28,6 +28,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 /// Number of ticks for which a series stays active. With 2-hour windows a tick is a minute.
 const ACTIVE_TICKS: Tick = 15;
+/// Number of ticks after a shard's copy ends within which its running series have all had a sample.
+const ARRIVAL_TICKS: Tick = 5;
 const TICKS_PER_WINDOW: Tick = 120;
 /// Part of the series' memory from which unused series are worth a rebuild of their head.
 pub(in crate::engine) const UNUSED_SHARE_MAX: f64 = 0.125;
@@ -58,6 +60,14 @@ pub struct SeriesLimit {
     pub key: &'static str,
     /// Whether all new series are refused, and not only those of fast growing metrics.
     pub is_full: bool,
+}
+
+/// The node's part in a shard.
+#[derive(Default)]
+pub(crate) struct Tenure {
+    holding: Holding,
+    /// The tick before which a held shard still counts as arriving. A copy can end before the next scrape.
+    arriving_until: Tick,
 }
 
 pub(in crate::engine) struct Admission {
@@ -158,6 +168,21 @@ impl Admission {
     /// Returns the oldest timestamp that counts as current at the time `now`.
     pub(in crate::engine) fn current_since(&self, now: i64) -> i64 {
         now.saturating_sub_unsigned(self.tick_ms * u64::from(ACTIVE_TICKS))
+    }
+
+    pub(in crate::engine) fn set_holding(&self, shard: &ShardStore, holding: Holding) {
+        let mut tenure = shard.tenure.lock();
+        if tenure.holding == Holding::Arriving {
+            tenure.arriving_until = self.tick().saturating_add(ARRIVAL_TICKS + 1);
+        }
+        tenure.holding = holding;
+    }
+
+    /// Returns the node's part in a shard, as it applies to a new series.
+    pub(in crate::engine) fn holding(&self, shard: &ShardStore) -> Holding {
+        let tenure = shard.tenure.lock();
+        let is_new = tenure.holding == Holding::Held && self.tick() < tenure.arriving_until;
+        if is_new { Holding::Arriving } else { tenure.holding }
     }
 
     /// Returns the shares of the number of series and of their memory that are left.
@@ -286,7 +311,7 @@ impl Engine {
             self.admission.growth.lock().halve(refused.map(|metric| hash(metric.as_bytes())));
         }
         for shard in &self.shards {
-            let has_left = *shard.holding.lock() == Holding::Left;
+            let has_left = self.admission.holding(shard) == Holding::Left;
             let until = match has_left && shard.state.lock().head.active_count() > 0 {
                 true => Tick::MAX,
                 false if now != before => now,

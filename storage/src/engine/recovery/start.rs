@@ -271,7 +271,7 @@ impl<'a> Start<'a> {
             shards.push(ShardStore {
                 number: Shard(shards.len() as u16),
                 state: Mutex::new(state),
-                holding: Mutex::new(model::Holding::Held),
+                tenure: Mutex::default(),
             });
         }
         shards.into()

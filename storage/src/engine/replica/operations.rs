@@ -154,7 +154,7 @@ impl Replica for Engine {
 
     fn set_holding(&self, shard: Shard, holding: model::Holding) {
         if let Ok(shard) = self.shard(shard) {
-            *shard.holding.lock() = holding;
+            self.admission.set_holding(shard, holding);
         }
     }
 
