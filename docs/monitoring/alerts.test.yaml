@@ -184,6 +184,14 @@ tests:
           - { labels: '{alertname="SarsenMovesStuck", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_cluster_copies_without_room', values: '12x32' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 32m
+        exp_samples:
+          - { labels: '{alertname="SarsenNoHeadroom", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_autopilot_held', values: '1x7' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

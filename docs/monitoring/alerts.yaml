@@ -178,6 +178,14 @@ groups:
         annotations:
           summary: "Shard moves make no progress. The Jobs page shows the reason."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenmovesstuck
+      - alert: SarsenNoHeadroom
+        expr: 'max by (job, loss) (sarsen_cluster_copies_without_room) > 0'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The other nodes have no room to rebuild a lost {{ $labels.loss }}. `sarsen status` says what to add."
+          runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsennoheadroom
       - alert: SarsenAutopilotHeld
         expr: 'max by (job) (sarsen_autopilot_held) > 0'
         for: 5m

@@ -200,7 +200,8 @@ fn series_gauge(occupancy: &Occupancy, (replica_count, replica_bytes): (f64, f64
     let SeriesLoad { count, bytes } = occupancy.limit;
     let share =
         |of_count: f64, of_bytes: f64| (of_count / count.max(1) as f64).max(of_bytes / bytes.max(1) as f64);
-    let sum = |of: fn(&SeriesLoad) -> u64| occupancy.shards.iter().map(|(_, load)| of(load) as f64).sum();
+    let loads = || occupancy.shards.iter().map(|(_, load)| load);
+    let sum = |of: fn(&SeriesLoad) -> u64| loads().map(of).fold(0, u64::saturating_add) as f64;
     Gauge {
         used: share(sum(|load| load.count), sum(|load| load.bytes)),
         per_replica: share(replica_count, replica_bytes),

@@ -194,6 +194,14 @@ const ALERTS: &[Alert] = &[
         example: &[("sarsen_moves_copies_remaining", "4"), ("sarsen_moves_bytes_remaining", "900")],
     },
     Alert {
+        name: "SarsenNoHeadroom",
+        severity: "warning",
+        minutes: 30,
+        expr: "max by (job, loss) (sarsen_cluster_copies_without_room) > 0",
+        summary: "The other nodes have no room to rebuild a lost {{ $labels.loss }}. `sarsen status` says what to add.",
+        example: &[("sarsen_cluster_copies_without_room", "12")],
+    },
+    Alert {
         name: "SarsenAutopilotHeld",
         severity: "warning",
         minutes: 5,

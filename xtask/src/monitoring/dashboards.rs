@@ -48,6 +48,7 @@ pub fn cluster() -> Value {
     let graphs = [
         graph("Nodes", "short", "state", "max by (state) (sarsen_cluster_nodes{@})"),
         gauge("Shards held", "short", "sarsen_cluster_shards_held"),
+        graph("Fullness", "percentunit", "instance", "max by (instance) (sarsen_node_fullness_ratio{@})"),
         gauge("Leader", "short", "sarsen_cluster_is_leader"),
         graph("Copies left to make", "short", "job", "max by (job) (sarsen_moves_copies_remaining{@})"),
         graph("Data left to copy", "bytes", "job", "max by (job) (sarsen_moves_bytes_remaining{@})"),

@@ -162,7 +162,7 @@ impl Engine {
         };
 
         let copy = Directory { path: self.dir.snapshots().join(name), ..self.dir.clone() };
-        // A full disk may have no room for a new lock file, and then nobody holds it.
+        // A full disk may have no room for a new lock file, and then no process holds it.
         let lock = copy.vfs.lock(&copy.path.join(LOCK_FILE));
         if matches!(lock, Ok(None)) {
             return Err(copy.refusal("a node or a restore is using this snapshot; stop it first"));
