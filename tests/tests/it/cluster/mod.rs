@@ -24,6 +24,7 @@ mod ordinary;
 mod partition;
 mod power;
 mod restart;
+mod room;
 mod rules;
 mod sick;
 mod snapshots;
