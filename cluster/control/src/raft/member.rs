@@ -159,12 +159,16 @@ pub enum Effect {
 }
 
 /// A batch that must be durable before the member continues, with the work that is deferred until then.
+#[derive(Default)]
 struct Waiting {
     sequence: u64,
     /// Number of the Raft library's corresponding `Ready`.
     number: u64,
     messages: Vec<Message>,
     restore: Option<Snapshot>,
+    committed: Vec<Entry>,
+    /// Whether the batch changes nothing but the commit index.
+    is_commit_only: bool,
 }
 
 struct Read {
@@ -226,7 +230,7 @@ impl Member {
         let records = whole(&identity, &durable);
         let mut member = Member::new(identity, durable, options);
         member.persist(records, true, true);
-        member.waiting = Some(Waiting { sequence: 1, number: 0, messages: Vec::new(), restore: None });
+        member.waiting = Some(Waiting { sequence: 1, ..Waiting::default() });
         let effects = member.finish();
         (member, effects)
     }
@@ -389,7 +393,7 @@ impl Member {
         self.ticks += 1;
         if self.ticks.is_multiple_of(self.slowdown) {
             // Start no election while a sync is pending: the library assumes that a candidate's log is durable.
-            if self.waiting.is_none() || self.leads() {
+            if self.is_log_durable() || self.leads() {
                 self.node.tick();
             }
             self.unstick();
@@ -423,7 +427,7 @@ impl Member {
         // As in `tick`, start no election while a sync is pending.
         let campaign_now = message.get_msg_type() == MessageType::MsgTimeoutNow;
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-        if self.waiting.is_none() || !campaign_now {
+        if self.is_log_durable() || !campaign_now {
             // The library rejects only stale messages and those from removed members.
             let _ = self.node.step(message);
         }
@@ -548,6 +552,10 @@ impl Member {
                 self.node.advance_apply_to(index);
             }
             self.send(waiting.messages);
+            // A snapshot that has arrived meanwhile covers these entries, and has already replaced the membership.
+            if self.node.snap().is_none() {
+                self.deliver(waiting.committed);
+            }
         }
         self.finish()
     }
@@ -564,6 +572,10 @@ impl Member {
             self.persist(records, false, true);
         }
         self.finish()
+    }
+
+    fn is_log_durable(&self) -> bool {
+        self.waiting.as_ref().is_none_or(|waiting| waiting.is_commit_only)
     }
 
     fn may_propose(&mut self, token: u64) -> bool {
@@ -666,7 +678,8 @@ impl Member {
         if let Some(state) = ready.hs() {
             let known = &history.durable.hard_state;
             voted = state.term != known.term || state.vote != known.vote;
-            // Sync a new commit index without waiting for it, so that a member that restarts alone recovers its state.
+            // Entries are delivered only once their commit index is durable. A member that restarts alone must recover
+            // all that it has acted on, because the others may be lost for good.
             committed_more = state.commit > known.commit;
             history.durable.hard_state = state.clone();
             // The hard state must follow the entries that its commit index may cover.
@@ -697,13 +710,15 @@ impl Member {
         if !records.is_empty() {
             self.persist(records, sync || committed_more, restore.is_some());
         }
-        if sync {
-            self.waiting = Some(Waiting { sequence: self.sequence, number, messages: held, restore });
+        if sync || committed_more {
+            let sequence = self.sequence;
+            self.waiting =
+                Some(Waiting { sequence, number, messages: held, restore, committed, is_commit_only: !sync });
         } else {
             self.node.on_persist_ready(number);
             self.send(held);
+            self.deliver(committed);
         }
-        self.deliver(committed);
         self.answer(read_states);
     }
 

@@ -259,7 +259,6 @@ impl Network {
         node.vfs = node.vfs.journal().crash(after, survivors).vfs;
         node.disk.clear();
         node.run += 1;
-        node.machine.clear();
         self.reads.retain(|_, (at, _)| *at != id);
         self.note(&[id, after as u64]);
     }
@@ -270,6 +269,10 @@ impl Network {
             return;
         }
         let (store, durable) = Store::open(Arc::new(node.vfs.clone()), Path::new(DIR), None).unwrap();
+        let mut recovered = decode(durable.state());
+        recovered.extend(durable.committed().flat_map(|(_, command)| decode(command)));
+        assert!(recovered.starts_with(&std::mem::take(&mut node.machine)), "a restart takes something back");
+
         let options = options(node.run, id);
         let opened = Member::open(durable, options);
         let identity = node.identity;
