@@ -93,10 +93,10 @@ impl World {
         self.run_for(super::clients::PATIENCE_MS);
 
         // A node that has joined, but never received the control plane's log, cannot start again without its cluster.
-        // No copy can have reached it either, so the administrator names it too.
+        // The administrator names it too, as the manual says.
         let joiner = self.slots.len() - 1;
         let is_starting = self.slots[joiner].process.as_ref().is_some_and(|process| process.view().is_none());
-        if survivors.contains(&joiner) && is_starting && self.env.ghosts[joiner].rows().is_empty() {
+        if survivors.contains(&joiner) && is_starting {
             survivors.retain(|machine| *machine != joiner);
             lost.extend(self.env.tenants[joiner]);
             self.wipe(joiner);
