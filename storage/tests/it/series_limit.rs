@@ -55,20 +55,31 @@ fn an_explosion_is_named_and_leaves_room_for_a_new_service() {
     assert_eq!(offer(&engine, "boom", 5_000..6_000, NOW), 0);
 }
 
-#[test]
-fn metrics_that_grow_with_the_hosts_are_no_explosion() {
+/// Fills the limit with hosts whose metrics have these numbers of series, and returns the named cause.
+fn growth_of_hosts(sizes: &[u32]) -> Option<Growth> {
     let engine = world().open();
     for host in (0..200).map(|host| host.to_string()) {
-        let series = |(metric, cpu): (&str, u32)| {
-            Labels::from_pairs([("__name__", metric), ("cpu", &*cpu.to_string()), ("host", &*host)]).unwrap()
+        let series = |(metric, cpu): (usize, u32)| {
+            let pairs = [("__name__", &*format!("m{metric}")), ("cpu", &*cpu.to_string()), ("host", &*host)];
+            Labels::from_pairs(pairs).unwrap()
         };
-        let all = ["a", "b", "c"].into_iter().flat_map(|metric| (0..30).map(move |cpu| (metric, cpu)));
+        let all =
+            sizes.iter().enumerate().flat_map(|(metric, &size)| (0..size).map(move |cpu| (metric, cpu)));
         all.map(series)
             .fold(Rows::default(), |rows, one| rows.floats(&*engine, &one, &[(NOW, 1.0)]))
             .append(&engine);
     }
-    assert_eq!(engine.growth(), Some(Growth::Broad { namespace: "default".into(), label: "host".into() }));
-    assert_eq!(engine.explosion(), None);
+    engine.growth()
+}
+
+#[test]
+fn metrics_that_grow_with_the_hosts_are_no_explosion() {
+    let broad = Some(Growth::Broad { namespace: "default".into(), label: "host".into() });
+    assert_eq!(growth_of_hosts(&[30, 30, 30]), broad);
+    assert_eq!(growth_of_hosts(&[[30].as_slice(), &[1; 20]].concat()), broad);
+
+    // The buckets, the sum and the count of one histogram.
+    assert!(matches!(growth_of_hosts(&[12, 1, 1]), Some(Growth::Explosion(_))));
 }
 
 #[test]

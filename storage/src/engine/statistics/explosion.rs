@@ -1,7 +1,7 @@
 //! Names the cause of refused series: one metric that explodes by a label, or many metrics that grow together.
 
 use crate::engine::Engine;
-use crate::engine::limits::admission::EXPLOSION_SERIES_MIN;
+use crate::engine::limits::admission::{EXPLOSION_SERIES_MIN, metric_of};
 use crate::postings;
 use model::labels::{Iter, METRIC_NAME};
 use model::{Matcher, namespace};
@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const SAMPLE_SERIES: usize = 256;
 /// Number of a label's new values that are looked up in other metrics.
 const SAMPLE_VALUES: usize = 16;
+/// Number of metrics with those values from which they belong to new targets, and not to one instrument.
+const BROAD_METRICS_MIN: usize = 10;
 
 /// A metric whose new series are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub struct Explosion {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Growth {
     Explosion(Explosion),
-    /// Most series with the new values of `label` belong to other metrics, as when hosts are added.
+    /// The new values of `label` occur in many metrics, or mostly in others, as when hosts are added.
     Broad {
         namespace: String,
         label: String,
@@ -58,7 +60,9 @@ impl Engine {
         let (label, values) = values.into_iter().rev().max_by_key(|(_, values)| values.len())?;
         let has_value =
             Matcher::any_of(&label, values.iter().take(SAMPLE_VALUES).map(String::as_str)).ok()?;
-        let is_broad = count(std::slice::from_ref(&has_value))? >= 2 * count(&[of_metric, has_value])?;
+        let with_value = namespace::confine(namespace, std::slice::from_ref(&has_value));
+        let is_broad = self.count_in_heads(&with_value)? >= 2 * count(&[of_metric, has_value])?
+            || self.count_metrics(&with_value)? >= BROAD_METRICS_MIN;
 
         let namespace = namespace.to_owned();
         Some(match is_broad {
@@ -72,6 +76,21 @@ impl Engine {
             Some(postings::resolve(&shard.state.lock().head.index, selector).ok()?.len() as u64)
         };
         self.shards.iter().map(of_shard).sum()
+    }
+
+    /// Returns the number of metrics in a sample of the matching series.
+    fn count_metrics(&self, selector: &[Matcher]) -> Option<usize> {
+        let mut metrics = BTreeSet::new();
+        for shard in &self.shards {
+            let state = shard.state.lock();
+            let slots = postings::resolve(&state.head.index, selector).ok()?;
+            let metric = |&slot: &u32| metric_of(state.head.labels(slot).as_bytes()).to_vec();
+            metrics.extend(slots.iter().take(SAMPLE_SERIES).map(metric));
+            if metrics.len() >= BROAD_METRICS_MIN {
+                break;
+            }
+        }
+        Some(metrics.len())
     }
 
     /// Returns, by label, the values that the newest matching series have and the oldest lack.
