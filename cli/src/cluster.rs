@@ -130,8 +130,8 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
     for (names, notice) in notices_elsewhere(cluster) {
         println!("{} on {names}: {}", notice.kind, notice.text);
     }
-    for (name, totals) in snapshots(cluster) {
-        println!("node {name} has {}; see `sarsen snapshots list`", crate::snapshot::totals(totals));
+    for line in snapshots(cluster) {
+        println!("{line}");
     }
     if let Some(headroom) = cluster.headroom.as_ref().filter(|_| cluster.nodes.len() > 1) {
         println!("headroom: {}", headroom.summary);
@@ -152,11 +152,17 @@ fn notices_elsewhere(cluster: &ClusterStatus) -> Vec<(String, &api::Notice)> {
     elsewhere.map(|notice| (shorten_ids(&notice.nodes.join(", "), &names), notice)).collect()
 }
 
-/// Returns the short name and the totals of each node that has snapshots.
-fn snapshots(cluster: &ClusterStatus) -> Vec<(String, api::SnapshotTotals)> {
+/// Returns a line for each node that has snapshots.
+fn snapshots(cluster: &ClusterStatus) -> Vec<String> {
     let names = short_names(cluster);
-    let of =
-        |node: &api::Member| Some((names[&node.id].clone(), node.snapshots.filter(|all| all.count > 0)?));
+    let of = |node: &api::Member| {
+        let totals = crate::snapshot::totals(node.snapshots.filter(|all| all.count > 0)?);
+        let name = &names[&node.id];
+        Some(format!(
+            "node {name} has {totals}; see `sarsen snapshots list` with the `--url` of {}",
+            node.http_address
+        ))
+    };
     cluster.nodes.iter().filter_map(of).collect()
 }
 

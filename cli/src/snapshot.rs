@@ -87,6 +87,12 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     if let Some(to) = to.filter(|to| to.exists()) {
         bail!("{} already exists; give a new directory", to.display());
     }
+    if let Some(word) = to.and_then(Path::to_str).filter(|word| ["list", "delete"].contains(word)) {
+        eprintln!(
+            "warning: this takes a snapshot into the directory {word}; did you mean `sarsen snapshots {word}`?"
+        );
+    }
+
     // Create the parent first: failing after the snapshot is taken would leave the snapshot behind.
     if let Some(parent) = to.and_then(Path::parent) {
         fs::create_dir_all(parent)

@@ -150,8 +150,11 @@ impl fmt::Display for Brake {
             Brake::NoRoom(node) => {
                 write!(
                     f,
-                    "the other nodes have no room for the copies of node {node}; add a node or disk space"
+                    "the other nodes have no room for the copies of node {node}; add a node, disk space or memory"
                 )
+            }
+            Brake::Domain(domain) if domain.segments().is_empty() => {
+                f.write_str("the copies of another node are being rebuilt first")
             }
             Brake::Domain(domain) => write!(f, "the copies of {domain} are being rebuilt first"),
             Brake::Seen { node, by } => write!(f, "node {by} still hears node {node}"),

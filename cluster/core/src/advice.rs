@@ -48,16 +48,19 @@ fn essential_zone(view: &View, zones: &Zones) -> Option<String> {
     if copies < 3 || nodes < copies || view.placement.moving().next().is_some() {
         return None;
     }
-    zones.iter().find_map(|(name, nodes)| {
+
+    let stopped = |nodes: &BTreeMap<NodeId, u32>| {
         let shards = view.placement.shards().iter().filter(|replicas| replicas.len() == copies);
-        let lost = shards.filter(|replicas| !is_available(replicas, |node| !nodes.contains_key(&node))).count();
-        (lost > 0).then(|| {
-            format!(
-                "zone {name} has most copies of {lost} shards, so losing it stops them and can lose data; add nodes in \
-                 another zone"
-            )
-        })
-    })
+        shards.filter(|replicas| !is_available(replicas, |node| !nodes.contains_key(&node))).count()
+    };
+    let by_zone = zones.iter().map(|(name, nodes)| (name, stopped(nodes)));
+    let (name, count) = by_zone.rev().max_by_key(|(_, count)| *count)?;
+    let shards = match count {
+        0 => return None,
+        1 => "1 shard, so losing it stops that shard".to_owned(),
+        _ => format!("{count} shards, so losing it stops them"),
+    };
+    Some(format!("zone {name} has most copies of {shards} and can lose data; add nodes in another zone"))
 }
 
 fn unequal_zones(view: &View, zones: &Zones) -> Option<String> {

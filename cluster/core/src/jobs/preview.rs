@@ -24,7 +24,7 @@ pub struct Preview {
     /// Message for the user if there will be too few nodes for the replication factor.
     pub shortfall: Option<String>,
     pub shortage: Option<Shortage>,
-    /// Number of replicas of each node afterwards, without those that find no room.
+    /// Number of replicas of each node afterwards, including those that would wait for room.
     pub held: BTreeMap<NodeId, u64>,
 }
 

@@ -381,7 +381,11 @@ impl State {
         let mut then = self.clone();
         let target =
             then.set_node_state(node, NodeState::Lost).ok().and_then(|_| then.target_under(constraints));
-        target.is_some_and(|target| target.shortfall().is_none() && target.shortage.is_none())
+
+        // The replicas of other nodes may lack room already.
+        let without_room = |target: Target| target.shortage.map_or(0, |shortage| shortage.copies);
+        let before = self.target_under(constraints).map_or(0, without_room);
+        target.is_some_and(|target| target.shortfall().is_none() && without_room(target) <= before)
     }
 
     /// Computes the target placement under the current condition of the nodes.

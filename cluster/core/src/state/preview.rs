@@ -37,10 +37,8 @@ impl State {
         }
 
         let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
-        if let Some(target) = &target {
-            target.shards.iter().flatten().for_each(|node| *held.entry(*node).or_default() += 1);
-            target.blocked.iter().for_each(|(_, node)| *held.entry(*node).or_default() -= 1);
-        }
+        let holders = target.iter().flat_map(|target| target.shards.iter().flatten());
+        holders.for_each(|node| *held.entry(*node).or_default() += 1);
         Ok(Preview {
             copies: moves.iter().filter(|step| step.to.is_some()).count() as u64,
             bytes: to.values().sum(),

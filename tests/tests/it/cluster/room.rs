@@ -47,6 +47,7 @@ fn full_cluster_warns_before_a_loss_and_is_not_overfilled_by_it() {
     );
     let plan = plan_drain(&cluster.nodes[0], &cluster.nodes[5]);
     assert!(plan["warnings"].to_string().contains("no room for the series"), "{plan}");
+    assert!(plan["fullest"]["share"].as_f64() > Some(0.9), "{plan}");
 
     cluster.nodes[5].lose();
     await_status(&cluster.nodes[0], "the copies that fit", |status| {
