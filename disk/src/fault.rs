@@ -131,7 +131,7 @@ struct State {
     calls: HashMap<OsString, Vec<(Operation, u64)>>,
     injected: u64,
     bytes_read: u64,
-    space: Option<Space>,
+    space: Option<Arc<dyn Fn() -> Space + Send + Sync>>,
     rng: Rng,
 }
 
@@ -175,9 +175,9 @@ impl<V: Vfs> FaultVfs<V> {
         self.plan.state.lock().rules.clear();
     }
 
-    /// Makes the file system report `space`. That fails no write.
-    pub fn report_space(&self, space: Space) {
-        self.plan.state.lock().space = Some(space);
+    /// Makes the file system report the result of `space`. That fails no write.
+    pub fn report_space(&self, space: impl Fn() -> Space + Send + Sync + 'static) {
+        self.plan.state.lock().space = Some(Arc::new(space));
     }
 
     /// Returns the number of faults injected so far.
@@ -337,8 +337,8 @@ impl<V: Vfs> Vfs for FaultVfs<V> {
     }
 
     fn space(&self, path: &Path) -> Result<Space> {
-        let space = self.plan.state.lock().space;
-        space.map_or_else(|| self.inner.space(path), Ok)
+        let space = self.plan.state.lock().space.clone();
+        space.map_or_else(|| self.inner.space(path), |space| Ok(space()))
     }
 
     fn lock(&self, path: &Path) -> Result<Option<Box<dyn Send + Sync>>> {

@@ -16,7 +16,7 @@ use cluster_core::jobs::Kind;
 use cluster_core::safety::{self, Safety};
 use cluster_core::view::View;
 use cluster_node::Options;
-use disk::{Space, Vfs};
+use disk::Vfs;
 use model::value::{Value, is_stale};
 use std::path::Path;
 use std::sync::Arc;
@@ -217,8 +217,9 @@ impl Run<'_> {
             self.world.run_for(INSPECT_MS);
 
             for (at, (slot, &total)) in self.world.slots.iter().zip(&self.disk_bytes).enumerate() {
+                // A lost disk has been replaced by one without a size.
+                slot.disk.set_size(total, block_bytes);
                 let free = total.saturating_sub(block_bytes(&*slot.disk.contents()));
-                slot.disk.report_space(Space { free, total });
                 if free < DISK_RESERVE_BYTES {
                     return Err(format!("the disk of {at} has {free} of {total} bytes free"));
                 }

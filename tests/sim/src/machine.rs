@@ -77,9 +77,10 @@ impl Disk {
         Arc::new(self.vfs.inner().clone())
     }
 
-    /// Makes the disk report `space`.
-    pub fn report_space(&self, space: disk::Space) {
-        self.vfs.report_space(space);
+    /// Makes the disk report a size of `total` bytes, of which `used` tells the use.
+    pub fn set_size(&self, total: u64, used: fn(&dyn Vfs) -> u64) {
+        let contents = self.contents();
+        self.vfs.report_space(move || disk::Space { free: total.saturating_sub(used(&*contents)), total });
     }
 
     /// Returns a random duration for a sync that starts now.

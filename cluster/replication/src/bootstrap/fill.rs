@@ -219,7 +219,7 @@ impl Fill {
     /// Returns the disk space that the files of begun imports take beyond their stored bytes.
     pub fn preallocated_bytes(&self) -> u64 {
         let begun = self.begun.iter().filter_map(|key| self.copies.get(key));
-        let with_file = begun.filter(|copy| !matches!(copy.stage, Stage::Tail | Stage::TailAsked));
+        let with_file = begun.filter(|copy| matches!(copy.stage, Stage::Pieces | Stage::Finishing));
         with_file.map(|copy| copy.block.bytes.saturating_sub(copy.bytes)).sum()
     }
 
