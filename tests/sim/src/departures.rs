@@ -100,6 +100,9 @@ impl World {
         self.stop(machine);
         let slot = &mut self.slots[machine];
         slot.disk = Disk::new(self.env.swarm.disk, Random::new(self.rng.number()));
+        if self.healed {
+            slot.disk.heal();
+        }
         (slot.is_off, slot.role) = (true, Role::Idle);
         if let Some(node) = self.env.tenants[machine].take() {
             self.env.lost.insert(node, std::mem::take(&mut self.env.ghosts[machine]));
