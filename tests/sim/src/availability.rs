@@ -154,8 +154,11 @@ impl World {
                 self.env.failures.note(Part::Process(machine), now_ms);
             }
 
-            // Only a leader can tell it a placement that it has missed.
-            if is_behind && !self.reaches_leader(machine, now_ms) {
+            // Only a leader can tell it a placement that it has missed, and only a known member can tell it the leader.
+            let reaches_known = |view: &Arc<View>| {
+                view.nodes.keys().any(|&node| node != view.me && self.has_answered(node, machine, now_ms))
+            };
+            if is_behind && !(self.reaches_leader(machine, now_ms) && view.is_some_and(reaches_known)) {
                 self.env.failures.note(Part::Process(machine), now_ms + PLACEMENT_MS);
             }
         }
