@@ -62,7 +62,8 @@ pub struct Capacities {
     /// Raft entries between two snapshots.
     raft_entries: Option<usize>,
     suspects: Option<usize>,
-    pulls: Option<usize>,
+    /// Concurrent pulls of a repair.
+    pub pulls: Option<usize>,
     /// Concurrent requests and imports of a bootstrap.
     transfers: Option<usize>,
 }

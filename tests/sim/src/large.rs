@@ -14,10 +14,15 @@ pub const FIRST_SEED: u64 = 28_000_000_000;
 /// Duration of a scan.
 pub const SCAN_MS: u64 = 40_000;
 /// Timeout for the cluster to converge. Each comparison of two copies takes a few scans, and each move several comparisons.
-pub const REPAIR_MS: u64 = 60 * SCAN_MS;
+const REPAIR_MS: u64 = 60 * SCAN_MS;
 
 pub fn swarm(swarm: Swarm) -> Swarm {
     Swarm { has_large_shards: true, ..swarm }
+}
+
+/// Returns the timeout for the cluster to converge. A node that runs one pull at a time compares its shards in turn.
+pub fn repair_ms(swarm: &Swarm) -> u64 {
+    if swarm.capacities.pulls == Some(1) { 2 * REPAIR_MS } else { REPAIR_MS }
 }
 
 /// Returns whether clients may have to wait for scans: with two copies, a lost one takes the majority until it is rebuilt.

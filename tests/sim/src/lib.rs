@@ -170,7 +170,8 @@ fn act(world: &mut World) {
     world.heal();
     world.run_until(faults_ms + AFTERMATH_MS);
     world.stop_clients();
-    let timeout_ms = if large::delays_clients(&world.env) { large::REPAIR_MS } else { ANSWERS_MS };
+    let timeout_ms =
+        if large::delays_clients(&world.env) { large::repair_ms(&world.env.swarm) } else { ANSWERS_MS };
     let answered =
         world.run_until_it(faults_ms + AFTERMATH_MS + timeout_ms, |world| world.waiting().is_empty());
     if !answered {
@@ -217,7 +218,7 @@ fn act(world: &mut World) {
 
 /// Returns the timeout for the cluster to converge.
 fn repair_ms(swarm: &Swarm) -> u64 {
-    if swarm.has_large_shards { large::REPAIR_MS } else { REPAIR_MS }
+    if swarm.has_large_shards { large::repair_ms(swarm) } else { REPAIR_MS }
 }
 
 /// Runs until the replicas are equal, for at most [`repair_ms`].
