@@ -315,6 +315,22 @@ fn a_node_that_is_restarted_every_few_hours_frees_its_space_in_the_end() {
 }
 
 #[test]
+fn a_raise_between_two_maintenances_restarts_the_grace() {
+    let world = days(Some(2 * DAY));
+    let engine = world.open();
+    run(&world, &engine, 2 * DAY, HOUR / 2);
+    let set = |retention_ms| engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync);
+
+    set(None);
+    let rows = hourly(&engine, 100);
+    set(Some(2 * DAY));
+    run(&world, &engine, HOUR, HOUR / 2);
+
+    set(None);
+    assert_eq!(floats(&engine, &labels("m", 0)), rows);
+}
+
+#[test]
 fn a_purge_does_not_wait() {
     let world = days(None);
     let engine = world.open();

@@ -256,7 +256,16 @@ impl Retention {
     }
 
     pub fn set_ms(&self, ms: Option<i64>) {
-        self.ms.store(ms.unwrap_or(i64::MAX), Relaxed);
+        let ms = ms.unwrap_or(i64::MAX);
+        if self.ms.swap(ms, Relaxed) < ms {
+            self.record_raise();
+        }
+    }
+
+    /// Adds a raised limit to the history at once, because it may be lowered again before the next maintenance.
+    fn record_raise(&self) {
+        let (limits, cut_off) = (self.limits(), self.trusted_cut_off());
+        self.expiry.lock().record(self.clock.running_ms(), cut_off, limits, self.grace_ms);
     }
 
     pub fn hold_from(&self, first: i64) {
@@ -269,7 +278,10 @@ impl Retention {
     }
 
     pub fn set_bytes_max(&self, max: Option<u64>) {
-        self.bytes_max.store(max.unwrap_or(u64::MAX), Relaxed);
+        let max = max.unwrap_or(u64::MAX);
+        if self.bytes_max.swap(max, Relaxed) < max {
+            self.record_raise();
+        }
     }
 
     /// Returns the highest size limit of the grace period.
