@@ -47,6 +47,11 @@ struct Shards {
     excused: BTreeSet<(SeriesId, i64)>,
     /// Rows that were in damage when it was marked as repaired, and that have not become durable again.
     repaired: BTreeSet<(SeriesId, i64)>,
+    /// Numbers of the damage that the node has read while it did not hold the shard. It is closed without a repair,
+    /// even if the shard returns in between.
+    foreign_damage: BTreeSet<u64>,
+    /// Rows of copied blocks that the contents list need not have yet. A start cannot miss such a file.
+    unlisted: BTreeMap<Shard, Vec<(SeriesId, i64)>>,
 }
 
 impl Ghost {
@@ -69,6 +74,17 @@ impl Ghost {
     pub fn excuse(&self, is_excused: impl Fn(SeriesId) -> bool) {
         let known = self.0.lock();
         self.1.lock().excused.extend(known.keys().filter(|(id, _)| is_excused(*id)));
+    }
+
+    /// Stops requiring the rows of copied blocks that need not be listed yet, because files were removed.
+    pub fn excuse_unlisted(&self) {
+        let Shards { excused, unlisted, .. } = &mut *self.1.lock();
+        excused.extend(std::mem::take(unlisted).into_values().flatten());
+    }
+
+    /// Requires the contents list to have the copied blocks of the shards that satisfy `is_due`.
+    pub fn require_listed(&self, is_due: impl Fn(Shard) -> bool) {
+        self.1.lock().unlisted.retain(|shard, _| !is_due(*shard));
     }
 
     /// Records rows as durable.
@@ -177,9 +193,15 @@ impl Ghosted {
         }
     }
 
-    /// Records rows that became durable without an append, such as those of a copied block.
-    pub fn came(&self, rows: Vec<(SeriesId, i64, Value)>) {
-        self.ghost.keep(rows.into_iter().filter(|(id, ..)| self.is_watched(*id)));
+    /// Records the rows of a copied block as durable.
+    pub fn came(&self, mut rows: Vec<(SeriesId, i64, Value)>) {
+        rows.retain(|(id, ..)| self.is_watched(*id));
+        for &(id, t, _) in &rows {
+            let shard = id.shard(self.engine.shards());
+            self.ghost.1.lock().unlisted.entry(shard).or_default().push((id, t));
+        }
+
+        self.ghost.keep(rows);
     }
 
     /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
@@ -198,6 +220,9 @@ impl Ghosted {
     ) -> Result<(), String> {
         let unfinished = self.ghost.1.lock().unfinished.clone();
         unfinished.iter().for_each(|deletion| self.discard(deletion));
+        // A new process decides again how its damage is closed.
+        self.ghost.1.lock().foreign_damage.clear();
+
         let unread = Ghost::default();
         match self.check(values, owed)? {
             Some(there) => {
@@ -448,7 +473,10 @@ impl Replica for Ghosted {
         self.engine.labels_of(id, into)
     }
     fn damage(&self) -> Vec<Damage> {
-        Replica::damage(&*self.engine)
+        let damage = Replica::damage(&*self.engine);
+        let Shards { held, foreign_damage, .. } = &mut *self.ghost.1.lock();
+        foreign_damage.extend(damage.iter().filter(|one| !held.contains(one.shard)).map(|one| one.number));
+        damage
     }
     fn recover(&self, number: u64) -> Result<model::Recovery, Error> {
         let recovery = self.engine.recover(number);
@@ -472,10 +500,12 @@ impl Replica for Ghosted {
             let is_inside =
                 |(id, t): &&(SeriesId, i64)| id.shard(self.engine.shards()) == shard && range.contains(*t);
             let known = self.ghost.0.lock();
-            let Shards { held, repaired, excused, .. } = &mut *self.ghost.1.lock();
+            let Shards { held, repaired, excused, foreign_damage, unlisted, .. } = &mut *self.ghost.1.lock();
             // Damage of a shard that has moved away is closed without a repair.
-            let closed = if held.contains(shard) { repaired } else { excused };
+            let is_foreign = foreign_damage.remove(&number) || !held.contains(shard);
+            let closed = if is_foreign { excused } else { repaired };
             closed.extend(known.keys().filter(is_inside));
+            unlisted.remove(&shard);
         }
         self.engine.mark_repaired(number)
     }

@@ -180,6 +180,7 @@ impl World {
                 done.extend(disk.flip_log(LOG).or_else(|| disk.lose_parts(&[LOG, LOG, BLOCKS])));
             }
             self.env.note(format_args!("-- {machine} rots: {done:?}"));
+            self.env.ghosts[machine].excuse_unlisted();
             // A copy that has moved away may be deleted before the damage is found, so it is looked at in the end.
             let shards = view.held_by(self.env.tenants[machine].expect("BUG: a machine has no node"));
             for (key, value) in self.readable_rows(machine, &paths).into_iter().chain(in_log) {

@@ -608,6 +608,7 @@ impl World {
                 let what = self.slots[machine].disk.lose_parts(&[LOG, BLOCKS]);
                 self.env.note(format_args!("{machine} has lost {what:?}"));
                 self.excuse_former_shards(machine);
+                self.env.ghosts[machine].excuse_unlisted();
             }
             // Nodes scheduled to join later were already started when the faults ended.
             Action::Enter(machine) if self.slots[machine].entered && !self.coming.contains(&machine) => {}

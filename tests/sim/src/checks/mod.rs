@@ -220,6 +220,10 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         out.env.informed.entry((view.me, *gone)).or_insert(now_ms);
     }
     let Some(before) = before.filter(|before| before.has_data) else { return };
+    // A copy may have begun to count as complete.
+    out.env.ghosts[me]
+        .require_listed(|shard| before.placement.replicas(shard) != view.placement.replicas(shard));
+
     // Accepting a loss ends moves in any phase.
     if out.env.abandoned.iter().any(|node| view.gone.contains_key(node) && !before.gone.contains_key(node)) {
         return;

@@ -248,7 +248,10 @@ impl Process {
             engine.look(out);
         }
         match engine.replica.maintain() {
-            Ok(done) => out.note(format_args!("maintain: {done:?}")),
+            Ok(done) => {
+                out.env.ghosts[out.me].require_listed(|_| true);
+                out.note(format_args!("maintain: {done:?}"));
+            }
             Err(e) => out.note(format_args!("maintain: {e}")),
         }
         match engine.replica.compact(&mut || true) {
