@@ -172,6 +172,8 @@ pub struct Occupancy {
     /// The shards that have active series.
     pub shards: Vec<(Shard, SeriesLoad)>,
     pub snapshots: SnapshotTotals,
+    /// Free disk space while moves have preallocated some. The node's heartbeat then counts that space as free.
+    pub disk_free: Option<u64>,
 }
 
 /// The amount of data that [`Replica::forget`] dropped.

@@ -256,7 +256,7 @@ pub struct CopyStatus {
 /// A node's resource usage and status, for the leader and for display.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Free disk space in bytes. Reported as 0 while the node is read-only.
+    /// Free disk space in bytes, including the space that moves have preallocated. It is 0 while the node is read-only.
     pub disk_free: u64,
     /// Disk size in bytes.
     pub disk_total: u64,

@@ -32,6 +32,12 @@ pub(super) struct CachedPlan {
     shortfall: Option<String>,
 }
 
+impl CachedPlan {
+    fn lacks_room(&self, step: &Move) -> bool {
+        step.to.is_some_and(|node| self.blocked.contains(&(step.shard, node)))
+    }
+}
+
 /// In-memory state for tracking progress.
 #[derive(Default)]
 pub(super) struct ProgressTracker {
@@ -163,7 +169,8 @@ impl Controller {
         // The remaining work of a move: the whole replica, minus any bytes already received.
         let under_way = self.copies();
         let left = |step: &Move| {
-            let whole = RemainingWork { copies: 1, parts: 1.0, bytes: size(step.shard) };
+            let lacks_room = ahead.lacks_room(step);
+            let whole = RemainingWork { copies: 1, parts: 1.0, bytes: size(step.shard), lacks_room };
             let copy = under_way.get(&step.shard).filter(|copy| step.under_way && Some(copy.node) == step.to);
             let Some(copy) = copy else { return whole };
             let bytes = copy.bytes_total.unwrap_or(whole.bytes).max(copy.bytes_done);
@@ -206,7 +213,7 @@ impl Controller {
                 bytes: left.bytes,
                 permille: left.permille(total),
                 bytes_per_s: left.bytes_per_s(pace),
-                eta_s: pace.eta_s(),
+                eta_s: left.eta_s(pace),
                 waits,
             }
         });
@@ -220,11 +227,12 @@ impl Controller {
         let filling = to.into_iter().take(Outlook::FILLING_MAX).map(|(node, left)| {
             let pace = self.tracker.fillings.entry(node).or_default();
             pace.note(now_ms, left.parts);
-            Filling { node, copies: left.copies, bytes: left.bytes, eta_s: pace.eta_s() }
+            Filling { node, copies: left.copies, bytes: left.bytes, eta_s: left.eta_s(pace) }
         });
         let filling = filling.collect();
         waits.truncate(Outlook::WAITS_MAX);
-        let bytes_per_s = all.bytes_per_s(&self.tracker.pace);
+        // The status derives the remaining time from this rate.
+        let bytes_per_s = if all.lacks_room { 0 } else { all.bytes_per_s(&self.tracker.pace) };
         let held =
             self.autopilot.held.as_ref().map_or_else(String::new, |brake| jobs::cut(brake.to_string()));
         let outlook =
@@ -234,12 +242,12 @@ impl Controller {
 
     /// Returns messages that explain why moves are blocked.
     fn blockers(&self, state: &State, ahead: &CachedPlan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
-        let CachedPlan { plan, blocked, shortage, .. } = ahead;
+        let CachedPlan { plan, shortage, .. } = ahead;
         let mut to: BTreeMap<NodeId, Vec<Shard>> = BTreeMap::new();
         let mut lacks_room = false;
         for step in plan.moves.iter().filter(|step| owns(step)) {
             match step.to {
-                Some(node) if blocked.contains(&(step.shard, node)) => lacks_room = true,
+                _ if ahead.lacks_room(step) => lacks_room = true,
                 Some(node) => to.entry(node).or_default().push(step.shard),
                 None => {}
             }
@@ -282,6 +290,8 @@ struct RemainingWork {
     /// Number of remaining shard copies, with a partly fetched copy counted as a fraction.
     parts: f64,
     bytes: u64,
+    /// Whether a copy waits for room.
+    lacks_room: bool,
 }
 
 impl RemainingWork {
@@ -290,6 +300,7 @@ impl RemainingWork {
             copies: self.copies + other.copies,
             parts: self.parts + other.parts,
             bytes: self.bytes.saturating_add(other.bytes),
+            lacks_room: self.lacks_room || other.lacks_room,
         }
     }
 
@@ -299,6 +310,11 @@ impl RemainingWork {
         // Never report 100 % while a copy remains.
         let most = if self.copies == 0 { 1000 } else { 999 };
         ((1.0 - self.parts / total).clamp(0.0, 1.0) * 1000.0).min(f64::from(most)) as u32
+    }
+
+    /// Returns the estimated seconds until completion. Work that lacks room does not end by itself.
+    fn eta_s(self, pace: &Pace) -> Option<u64> {
+        pace.eta_s().filter(|_| !self.lacks_room)
     }
 
     fn bytes_per_s(self, pace: &Pace) -> u64 {

@@ -141,4 +141,12 @@ mod tests {
         assert!(of("eu/a,eu/a,eu/b", 64).starts_with("zone eu/a has most copies of 64 shards"));
         assert!(of("a,a,b,b,c,c", 4).contains("`--shards 16`"));
     }
+
+    #[test]
+    fn zone_whose_loss_stops_most_shards_is_named() {
+        for (zones, worst) in [("a,a,b,b,b", "zone b"), ("a,a,a,b,b", "zone a")] {
+            let advice = of(zones, 64);
+            assert!(advice.starts_with(worst), "{advice}");
+        }
+    }
 }

@@ -80,8 +80,8 @@ problems! {
         "has more work than its CPUs can do (add CPU or nodes)",
         "have more work than their CPUs can do (add CPU or nodes)";
     SeriesLimit = "series_limit",
-        "is at its series limit (`limits.series_max`) and stores no new series",
-        "are at their series limit (`limits.series_max`) and store no new series";
+        "is at its series limit (`limits.series_max`) and refuses some or all new series",
+        "are at their series limit (`limits.series_max`) and refuse some or all new series";
     /// The probes of a minority of the nodes fail.
     PartlyUnreachable = "partly_unreachable", "cannot be reached by all nodes", "cannot be reached by all nodes";
     /// Samples are damaged or unreadable, apart from those in [gaps](crate::gaps).

@@ -66,7 +66,7 @@ pub struct Measurements {
 }
 
 layout! { struct Measurements { sync_ms, read_ms, reserve_bytes, laggard, hinted } }
-layout! { struct Occupancy { limit, shards, snapshots } }
+layout! { struct Occupancy { limit, shards, snapshots, disk_free } }
 layout! { struct SeriesLoad { count, bytes } }
 layout! { struct SnapshotTotals { count, bytes } }
 
@@ -191,6 +191,7 @@ mod tests {
                 limit: SeriesLoad { count: 10_000, bytes: 1 << 30 },
                 shards: vec![(model::Shard(3), SeriesLoad { count: 5, bytes: 900 })],
                 snapshots: SnapshotTotals { count: 2, bytes: 7 },
+                disk_free: Some(11),
             });
             let reply = Reply { clock, report: Some((300, report)), samples_per_s: Some(9), occupancy };
             let bytes = reply.encode();

@@ -43,6 +43,8 @@ pub struct NodeUsage {
     /// The series limit by number or by memory, whichever is nearer.
     pub series: Option<Gauge>,
     pub snapshots: Option<SnapshotTotals>,
+    /// See [`Occupancy::disk_free`].
+    disk_free: Option<u64>,
     /// Number of complete replicas.
     held: u64,
     space: Space,
@@ -87,6 +89,7 @@ impl Usage {
                 disk: disk_gauge(peer, &measured, replica_bytes),
                 series: measured.occupancy.map(|occupancy| series_gauge(occupancy, replica_series)),
                 snapshots: measured.occupancy.map(|occupancy| occupancy.snapshots),
+                disk_free: measured.occupancy.and_then(|occupancy| occupancy.disk_free),
                 held: held.get(&node).copied().unwrap_or(0),
                 // Merging needs the space of one more replica.
                 space: Space { disk: disk_max.saturating_sub(1), disk_max, ..Space::UNLIMITED },
@@ -141,6 +144,11 @@ impl Usage {
             (*node, space)
         });
         capped.filter(|(_, space)| *space != Space::UNLIMITED).collect()
+    }
+
+    /// Returns the free space of a node's file system, given the space that its heartbeat has `reported`.
+    pub fn disk_free(&self, node: NodeId, reported: u64) -> u64 {
+        self.nodes.get(&node).and_then(|usage| usage.disk_free).map_or(reported, |free| free.min(reported))
     }
 
     /// Returns the node that would be fullest with these numbers of replicas.

@@ -384,17 +384,18 @@ pub(super) async fn report(shared: Arc<Shared>) {
 
         // Disk space is reported only once the data is open: the leader takes it as proof that deletions are applied.
         let (progress, copies) = data.filled.lock().clone();
+        let mut occupancy = data.replica.occupancy();
         if let Ok(space) = node.vfs.space(&node.options.data_dir) {
             // The leader reserves room for the bytes that a move still expects, so they must not count twice.
             report.disk_free = space.free.saturating_add(progress.bytes_preallocated).min(space.total);
             report.disk_total = space.total;
+            occupancy.disk_free = (progress.bytes_preallocated > 0).then_some(space.free);
         }
         report.damage = u32::try_from(data.replica.damage().len()).unwrap_or(u32::MAX);
         if data.replica.is_read_only() {
             report.disk_free = 0;
         }
 
-        let occupancy = data.replica.occupancy();
         node.findings.lock().occupancy = Some(occupancy);
         (report, copies)
     });

@@ -342,6 +342,7 @@ impl Snapshot {
         let report =
             status.health.iter().find(|(node, _)| *node == view.me).map(|(_, seen)| seen.beat.report);
         let disk = report.filter(|report| report.disk_total > 0);
+        let free_bytes = disk.map(|disk| status.usage.disk_free(view.me, disk.disk_free));
         let own = |bytes: Option<u64>| bytes.map(|bytes| ([view.me], bytes));
         let doubt = clock.doubt().map(Doubt::word);
         let doubts =
@@ -357,7 +358,7 @@ impl Snapshot {
             /// Size of this node's disk
             Gauge sarsen_node_disk_bytes{node} = own(disk.map(|disk| disk.disk_total));
             /// Free space on this node's disk; 0 while it refuses writes
-            Gauge sarsen_node_disk_free_bytes{node} = own(disk.map(|disk| disk.disk_free));
+            Gauge sarsen_node_disk_free_bytes{node} = own(free_bytes);
             /// Recent mean duration of an fsync in the data directory, including pending ones
             Gauge sarsen_disk_sync_seconds = status.disk.sync.as_secs_f64();
             /// Recent mean duration of a read in the data directory, including pending ones

@@ -155,7 +155,7 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         load: report.map(|report| f64::from(report.load_permille) / 1000.0),
         damaged: report.map(|report| report.damage),
         disk: report.filter(|report| report.disk_total > 0).map(|report| api::Disk {
-            free_bytes: report.disk_free,
+            free_bytes: status.usage.disk_free(id, report.disk_free),
             total_bytes: report.disk_total,
             reserve_bytes: peer.reserve_bytes,
         }),

@@ -295,7 +295,7 @@ impl Engine {
             SeriesLoad { count: self.admission.series_max, bytes: self.budget.bytes_at(Level::ActiveSeries) };
         let shards = self.shards.iter().map(|shard| (shard.number, shard.state.lock().counted.active()));
         let shards = shards.filter(|(_, load)| load.count > 0).collect();
-        Occupancy { limit, shards, snapshots: self.snapshot_totals() }
+        Occupancy { limit, shards, snapshots: self.snapshot_totals(), disk_free: None }
     }
 
     /// Releases the places of the series whose shard has left, and once per tick of those that have become idle.

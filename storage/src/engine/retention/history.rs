@@ -258,12 +258,12 @@ impl Retention {
     pub fn set_ms(&self, ms: Option<i64>) {
         let ms = ms.unwrap_or(i64::MAX);
         if self.ms.swap(ms, Relaxed) < ms {
-            self.record_raise();
+            self.record_limits();
         }
     }
 
-    /// Adds a raised limit to the history at once, because it may be lowered again before the next maintenance.
-    fn record_raise(&self) {
+    /// Adds the limits to the history. A raised one cannot wait for the maintenance, because it may be lowered first.
+    fn record_limits(&self) {
         let (limits, cut_off) = (self.limits(), self.trusted_cut_off());
         self.expiry.lock().record(self.clock.running_ms(), cut_off, limits, self.grace_ms);
     }
@@ -280,7 +280,7 @@ impl Retention {
     pub fn set_bytes_max(&self, max: Option<u64>) {
         let max = max.unwrap_or(u64::MAX);
         if self.bytes_max.swap(max, Relaxed) < max {
-            self.record_raise();
+            self.record_limits();
         }
     }
 
@@ -322,9 +322,10 @@ impl Retention {
 
     /// Adds the current cut-off to the retention history, and periodically saves the history to disk.
     pub fn observe(&self) -> Result<()> {
-        let (limits, cut_off, grace_ms) = (self.limits(), self.trusted_cut_off(), self.grace_ms);
-        let mut expiry = self.expiry.lock();
-        expiry.record(self.clock.running_ms(), cut_off, limits, grace_ms);
+        self.record_limits();
+
+        let grace_ms = self.grace_ms;
+        let expiry = self.expiry.lock();
         let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
         let is_due = expiry.unsaved_ms >= often || expiry.is_urgent;
         drop(expiry);

@@ -50,12 +50,19 @@ fn full_cluster_warns_before_a_loss_and_is_not_overfilled_by_it() {
     assert!(plan["fullest"]["share"].as_f64() > Some(0.9), "{plan}");
 
     cluster.nodes[5].lose();
-    await_status(&cluster.nodes[0], "the copies that fit", |status| {
+    let status = await_status(&cluster.nodes[0], "the copies that fit", |status| {
         let mut held = status["nodes"].as_array().into_iter().flatten().map(|node| node["shards"].as_u64());
         status["summary"].to_string().contains("add 1 node in zone c")
             && status["shards"]["moving"] == 0
             && held.any(|shards| shards > Some(32))
     });
+
+    // Copies that wait for room have no end in sight.
+    let jobs = json(&cluster.nodes[0], &["cluster", "jobs"]);
+    for text in [status.to_string(), jobs.to_string()] {
+        assert!(text.split("\"eta_s\":").skip(1).all(|rest| rest.starts_with("null")), "{text}");
+    }
+    assert!(jobs.to_string().contains("no room"), "{jobs}");
 
     // The new copies learn of their series with the next samples.
     metrics.iter().for_each(|name| write(&cluster.nodes[0], name));
@@ -107,7 +114,8 @@ fn snapshots_are_shown_listed_and_deleted() {
     let [first, second] = [0, 1].map(|at| taken[at]["name"].as_str().expect("a name"));
 
     await_status(node, "two snapshots", |status| status["nodes"][0]["snapshots"]["count"] == 2);
-    assert!(sarsen(node, &["status"]).unwrap().contains("has 2 snapshots"));
+    let printed = sarsen(node, &["status"]).unwrap();
+    assert!(printed.contains("has 2 snapshots") && printed.contains("with the `--url` of"), "{printed}");
     assert!(node.client.get("/metrics").unwrap().body.contains("\nsarsen_storage_snapshots 2.0\n"));
 
     let refusal = sarsen(node, &["snapshots", "delete", first, "../blocks"]).unwrap_err();
