@@ -157,14 +157,25 @@ impl Runner {
 
     /// Returns the time at which the owner decides about the next turn.
     fn turn_due_ms(&self) -> i64 {
+        self.postponed_until_ms.max(self.turn_start_ms())
+    }
+
+    /// Returns the time at which the next turn begins if nothing postpones it.
+    fn turn_start_ms(&self) -> i64 {
         let next_ms = self.schedule.next_turn(&self.group, self.progress).unwrap_or(self.created_ms);
-        self.postponed_until_ms.max(next_ms + self.schedule.delay_ms())
+        next_ms + self.schedule.delay_ms()
     }
 
     /// Returns the time from which the standby evaluates, unless the owner has made progress.
     fn takeover_ms(&self) -> i64 {
         plant!(SkipTakeover, return i64::MAX);
-        self.turn_due_ms() + self.group.interval_ms.clamp(TAKEOVER_MIN_MS, TAKEOVER_MAX_MS)
+        let patience_ms = self.group.interval_ms.clamp(TAKEOVER_MIN_MS, TAKEOVER_MAX_MS);
+
+        // After a postponement the owner goes first, unless it has left the last turn to this node.
+        match self.state {
+            Some(_) => self.postponed_until_ms.max(self.turn_start_ms() + patience_ms),
+            None => self.turn_due_ms() + patience_ms,
+        }
     }
 
     /// Evaluates the oldest turn that is due, unless it is postponed or another node has done so.

@@ -90,6 +90,10 @@ impl Metrics {
         self.turns_postponed.get()
     }
 
+    pub fn failures(&self) -> u64 {
+        self.failures.get()
+    }
+
     pub(super) fn add_alertmanager(&self, url: &str) {
         [&self.sent, &self.dropped, &self.errors].into_iter().for_each(|family| add(family, url, 0));
     }

@@ -319,6 +319,27 @@ fn owner_that_cannot_write_does_not_reopen_an_alert_that_the_standby_has_resolve
 }
 
 #[test]
+fn standby_that_has_taken_over_resumes_as_soon_as_a_postponement_ends() {
+    check("rules: [{record: a, expr: m}, {record: b, expr: a}]", |bench| {
+        bench.load("m", "1 2 3");
+        bench.run(0);
+
+        // The standby's first turn fails, so its second one waits for that input.
+        let mut standby = Runner::new(bench.group.clone(), bench.time(0));
+        bench.host.refuses_writes.set(true);
+        bench.host.now_ms.set(bench.time(2));
+        ready(standby.run(&bench.host, Role::Standby));
+
+        bench.host.refuses_writes.set(false);
+        while standby.due_ms(Role::Standby) <= bench.time(3) + 5_000 {
+            bench.host.now_ms.set(standby.due_ms(Role::Standby));
+            ready(standby.run(&bench.host, Role::Standby));
+        }
+        assert_eq!(bench.seen("b", 3), "1 2 3");
+    });
+}
+
+#[test]
 fn a_group_that_takes_longer_than_its_interval_skips_turns() {
     check("interval: 10s\nrules: [{alert: High, expr: 1}]", |bench| {
         for run in 0..20 {

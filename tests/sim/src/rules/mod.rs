@@ -32,6 +32,8 @@ const START_MS: u64 = 10_000;
 const FAULT_MS: u64 = 80_000;
 /// Maximum age of the last recorded turn while one node has failed.
 const STALL_MS_MAX: u64 = 45_000;
+/// Time by which a failed turn of the standby may extend that age. Its write times out, and the retry waits four times as long.
+const RETRY_MS_MAX: u64 = 25_000;
 /// Maximum time for which groups pause and catch up after a fault.
 const RECOVERY_MS_MAX: u64 = 300_000;
 
@@ -235,15 +237,22 @@ impl Run<'_> {
         Some(owner)
     }
 
+    /// Returns the number of evaluations that have failed on other machines than `owner`.
+    fn peer_failures(&self, owner: Machine) -> u64 {
+        let peers = self.world.processes().filter(|(machine, _)| *machine != owner);
+        peers.filter_map(|(_, process)| Some(process.server()?.rule_metrics.failures())).sum()
+    }
+
     /// Checks through `machine` that the first group has recorded a recent turn, and counts a takeover if its `owner` has
-    /// not evaluated the last one.
-    fn check_takeover(&mut self, machine: Machine, owner: Machine) {
+    /// not evaluated the last one. `failures` is the result of [`Run::peer_failures`] before the fault.
+    fn check_takeover(&mut self, machine: Machine, owner: Machine, failures: u64) {
         let now_ms = unix(self.now_ms());
         let read =
             async move |server: &Server| scene::samples(server, "second[1h]", Read::Instant(now_ms)).await;
         let recorded = (0..3).find_map(|_| self.call(machine, read)?.ok()).unwrap_or_default();
         let age_ms = now_ms - recorded.keys().map(|(_, at_ms)| *at_ms).max().unwrap_or(0);
-        if age_ms > STALL_MS_MAX as i64 {
+        let retry_ms = if self.peer_failures(owner) > failures { RETRY_MS_MAX } else { 0 };
+        if age_ms > (STALL_MS_MAX + retry_ms) as i64 {
             self.report(Err((Check::Takeover, format!("the last recorded turn is {age_ms} ms old"))));
         }
 
@@ -262,6 +271,7 @@ impl Run<'_> {
             return self.report(Err((Check::Liveness, "the rules have no owner".to_owned())));
         };
         self.world.env.note(format_args!("-- {fault:?} of {owner} for {lasts_ms} ms"));
+        let failures = self.peer_failures(owner);
         let (all, peers) = (0..NODES, [1, 2].map(|next| (owner + next) % NODES));
         let links: Vec<_> = peers.into_iter().flat_map(|peer| [(owner, peer), (peer, owner)]).collect();
         match fault {
@@ -301,7 +311,7 @@ impl Run<'_> {
                 self.pass(10_000);
             }
             Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Mute | Fault::Stuck => {
-                self.check_takeover(peers[0], owner)
+                self.check_takeover(peers[0], owner, failures)
             }
         }
         self.act([Action::Resume(owner)]);
