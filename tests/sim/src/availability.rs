@@ -14,6 +14,8 @@ use model::{Busy, Pressure, Replica, Shard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Maximum number of reads that a query of a history makes in turn, for its metrics, their rollups and their tiers.
+const QUERY_READS_MAX: u64 = 5;
 /// Interval between inspections of the processes and disks.
 const INSPECT_MS: u64 = 50;
 /// Time after its end for which a fault still counts.
@@ -110,6 +112,7 @@ impl World {
             || self.env.failures.has_failed(Part::FirstWrite(machine), since_ms)
             || is(Busy::ClockUncertain) && self.env.failures.has_failed(Part::Clock(machine), since_ms)
             || (WRITE_TIMEOUT.as_millis() as u64..=self.env.failures.attempts_ms(attempt)).contains(&elapsed_ms)
+            || why.contains("query timed out") && elapsed_ms <= QUERY_READS_MAX * self.env.failures.attempts_ms(attempt)
             || self.env.swarm.capacities.explain(why)
     }
 
