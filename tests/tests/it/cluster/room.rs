@@ -58,7 +58,7 @@ fn full_cluster_warns_before_a_loss_and_is_not_overfilled_by_it() {
     });
 
     // Copies that wait for room have no end in sight.
-    let jobs = json(&cluster.nodes[0], &["cluster", "jobs"]);
+    let jobs = json(&cluster.nodes[0], &["jobs", "list"]);
     for text in [status.to_string(), jobs.to_string()] {
         assert!(text.split("\"eta_s\":").skip(1).all(|rest| rest.starts_with("null")), "{text}");
     }
