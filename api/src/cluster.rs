@@ -75,7 +75,9 @@ pub struct Headroom {
     pub node: Rebuild,
     /// The worst prospect after the loss of a zone, if there are zones.
     pub zone: Option<Rebuild>,
-    /// Explanation of both, with the number of nodes to add.
+    /// Number of copies that are due now, and that no node has room for.
+    pub copies_without_room: u64,
+    /// Explanation of the prospects, with the number of nodes to add.
     pub summary: String,
 }
 
@@ -416,6 +418,14 @@ pub struct Damage {
     pub end: i64,
     /// Description of the damage.
     pub what: String,
+}
+
+/// The request of `POST /api/v1/admin/cluster/create`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CreateCluster {
+    /// Number of shards, in place of the node's setting `shards`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
 }
 
 /// The response of `POST /api/v1/admin/cluster/create`.

@@ -97,7 +97,7 @@ impl Machine for Controller {
             Event::Reply { id, body } => self.replied(id, &body),
             Event::Failed { id, why, is_own_address } => self.failed(id, why, is_own_address),
             Event::Local { token, id, command } => self.propose_local(token, id, command),
-            Event::Create { token, cluster } => self.create_when_asked(token, cluster),
+            Event::Create { token, cluster, shards } => self.create_when_asked(token, cluster, shards),
             Event::Read { token } => self.read(token),
             Event::Report(report) => self.status.report = report,
             Event::Copied(complete) => self.status.copies.complete = complete,

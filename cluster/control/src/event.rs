@@ -108,6 +108,8 @@ pub enum Event {
         token: u64,
         /// Random id for the new cluster.
         cluster: u128,
+        /// Number of shards, in place of that in [`ClusterParams`](crate::ClusterParams).
+        shards: Option<u32>,
     },
     /// A local caller requests a linearizable read. Completes with [`Effect::Done`] once the view is up to date.
     Read {

@@ -74,7 +74,7 @@ impl Controller {
 
     /// Creates a cluster at the request of a user or the operator. Allowed only while the node is still searching: a
     /// node that has identified itself to a cluster may already be a member of it.
-    pub(super) fn create_when_asked(&mut self, token: u64, cluster: u128) {
+    pub(super) fn create_when_asked(&mut self, token: u64, cluster: u128, shards: Option<u32>) {
         let own = self.file.cluster;
         let result = if self.state.is_some() {
             let text = format!("this node is already a member of cluster {own:032x}");
@@ -87,6 +87,7 @@ impl Controller {
             Err(Refusal::new(Fault::Conflict, text))
         } else {
             self.joining.log = None;
+            self.joining.make.shards = shards.unwrap_or(self.joining.make.shards);
             self.create(NodeFile { phase: Phase::Creating, cluster, ..self.file }).map(|()| Outcome::Done)
         };
         self.out.push(Effect::Done { token, result: result.map_err(ControlError::Refused) });

@@ -243,13 +243,13 @@ impl Handle {
     }
 
     /// Creates a cluster with this waiting node as its first member. The cluster is durable when this returns, and the
-    /// other waiting nodes then join it.
+    /// other waiting nodes then join it. `shards` overrides the number in the node's options.
     ///
     /// # Errors
     /// Fails if the node is, or may already be, a member of a cluster.
-    pub async fn create(&self) -> Result<(), Error> {
+    pub async fn create(&self, shards: Option<u32>) -> Result<(), Error> {
         let cluster = (self.0.options.random)().max(1);
-        self.0.ask_control(move |token| Event::Create { token, cluster }).await.map(drop)
+        self.0.ask_control(move |token| Event::Create { token, cluster, shards }).await.map(drop)
     }
 }
 

@@ -69,16 +69,18 @@ impl Setting for Name {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardCount(pub u32);
 
+impl ShardCount {
+    pub fn new(count: u32) -> Option<ShardCount> {
+        (count.is_power_of_two() && count <= 1024).then_some(ShardCount(count))
+    }
+}
+
 impl Setting for ShardCount {
     const FORM: &'static str = "N";
     const EXPECTS: &'static str = "`auto`, or a power of two from 1 to 1024, such as 256";
 
     fn parse(text: &str) -> Option<Self> {
-        text.trim()
-            .parse()
-            .ok()
-            .filter(|count: &u32| count.is_power_of_two() && *count <= 1024)
-            .map(ShardCount)
+        ShardCount::new(text.trim().parse().ok()?)
     }
 
     fn print(&self) -> String {

@@ -8,6 +8,7 @@ use super::namespace::Addressed;
 use super::params::{Empty, NoParams, Params, Tolerant, Typed};
 use super::warning::Warning;
 use crate::app::App;
+use crate::config::ShardCount;
 use api::{LeaseRequest, OperationRequest, PauseRequest, PurgeRequest, Throttle};
 use axum::extract::{Extension, FromRequestParts, Path, State};
 use axum::http::request::Parts;
@@ -203,13 +204,19 @@ pub async fn delete_snapshot(app: Shared, Path(name): Path<String>, _: Typed<Emp
 /// `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.
 ///
 /// Safe to retry: a 409 carries the node and cluster ids in `data`, and means the node has already created or joined it.
-pub async fn create_cluster(app: Shared, _: NoParams) -> Reply {
+pub async fn create_cluster(app: Shared, Tolerant(request): Tolerant<api::CreateCluster>) -> Reply {
+    if let Some(shards) = request.shards.filter(|shards| ShardCount::new(*shards).is_none()) {
+        return Err(
+            Error::Invalid(format!("`shards` must be a power of two from 1 to 1024, not {shards}")).into()
+        );
+    }
+
     let node = app.node().ok_or_else(|| ApiError::busy(app.phase().reason(), 1))?;
     if node.facts().cluster.is_none() {
         crate::node::check::new_token(&app.config)
             .map_err(|error| database::Error::Invalid(error.to_string()))?;
     }
-    let result = node.create().await.map_err(ApiError::from);
+    let result = node.create(request.shards).await.map_err(ApiError::from);
     let facts = node.facts();
     let ids =
         api::Created { cluster: facts.cluster.map(|id| format!("{id:032x}")), node: facts.node.to_string() };

@@ -493,7 +493,7 @@ fn who_joins_waits_until_somebody_answers() {
 fn create(network: &mut Network, n: u16) -> Result<Outcome, ControlError> {
     network.tokens += 1;
     let (token, cluster) = (network.tokens, u128::from(network.rng.next_u64()));
-    network.step(n, Event::Create { token, cluster });
+    network.step(n, Event::Create { token, cluster, shards: None });
     network.machines[&n].done[&token].clone()
 }
 

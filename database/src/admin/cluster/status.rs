@@ -101,6 +101,7 @@ fn headroom(headroom: &Headroom) -> api::Headroom {
     api::Headroom {
         node: rebuild(&headroom.node),
         zone: headroom.zone.as_ref().map(rebuild),
+        copies_without_room: headroom.shortage.as_ref().map_or(0, |shortage| shortage.copies),
         summary: headroom.to_string(),
     }
 }

@@ -53,7 +53,12 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
     nodes[1].spawn();
     assert_eq!(await_waiting(&nodes[1], &["waits for a cluster, too"])["node"], waits["node"]);
 
-    let made = create(&nodes[1]);
+    let with_shards = |count| {
+        let path = format!("/api/v1/admin/cluster/create?shards={count}");
+        nodes[1].client.send("POST", &path, &[], b"").expect("an answer")
+    };
+    assert!(with_shards(100).body.contains("power of two"));
+    let made = with_shards(128);
     assert_eq!(made.status, 200, "{}", made.body);
     let made = made.json()["data"].clone();
     assert_eq!(made["node"], waits["node"]);
@@ -64,6 +69,7 @@ fn nodes_that_wait_for_each_other_become_a_cluster_when_one_is_told_to_make_it()
         let told = own_status(node).expect("an answer");
         assert!(told["cluster"] == made["cluster"] && told["state"] == "ready", "{told}");
         assert!(told["epoch"].as_u64() > Some(0), "{told}");
+        assert_eq!(node.status().expect("a status")["shards"]["total"], 128);
         let again = create(node);
         assert!(again.status == 409 && again.json()["data"]["cluster"] == made["cluster"], "{}", again.body);
     }
