@@ -192,6 +192,14 @@ tests:
           - { labels: '{alertname="SarsenNoHeadroom", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_operator_scaling_limited{cluster="metrics",what="MaximumReached"}', values: '1x32' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 32m
+        exp_samples:
+          - { labels: '{alertname="SarsenScalingLimited", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_autopilot_held', values: '1x7' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

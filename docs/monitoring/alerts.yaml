@@ -186,6 +186,14 @@ groups:
         annotations:
           summary: "The other nodes have no room to rebuild a lost {{ $labels.loss }}. `sarsen status` says what to add."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsennoheadroom
+      - alert: SarsenScalingLimited
+        expr: 'sarsen_operator_scaling_limited == 1'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The operator cannot add the instances that {{ $labels.cluster }} needs: {{ $labels.what }}. `kubectl sarsen plan` says why."
+          runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenscalinglimited
       - alert: SarsenAutopilotHeld
         expr: 'max by (job) (sarsen_autopilot_held) > 0'
         for: 5m

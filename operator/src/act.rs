@@ -159,8 +159,14 @@ impl Executor<'_> {
             Action::CreatePod { instance, group, template, founder } => {
                 let cluster = self.cluster.with_template(template);
                 // The object may have been created again without the group, whose instances must run to be drained.
-                let former =
-                    Group { name: group.clone(), topology: None, nodes: 0, storage: None, resources: None };
+                let former = Group {
+                    name: group.clone(),
+                    topology: None,
+                    nodes: 0,
+                    max_nodes: None,
+                    storage: None,
+                    resources: None,
+                };
                 let mut pod = render::pod(&cluster, cluster.spec.group(group).unwrap_or(&former), instance);
                 if self.has_ipv6 {
                     variants::listen_on_ipv6(&mut pod);
@@ -466,7 +472,8 @@ impl Executor<'_> {
             Request::Create { instance } => {
                 let ip = self.observed.pods.get(instance).and_then(|pod| pod.ip.as_deref());
                 let ip = ip.ok_or_else(|| Error::Gone(instance.clone()))?;
-                self.database.post(ip, "/api/v1/admin/cluster/create", &json!({})).await?;
+                let body = json!(::api::CreateCluster { shards: crate::plan::shards(&self.cluster.spec) });
+                self.database.post(ip, "/api/v1/admin/cluster/create", &body).await?;
                 return Ok(());
             }
             Request::Restore(from) => {
@@ -595,6 +602,11 @@ fn annotations(cluster: &SarsenCluster, uid: &str, note: &Note) -> Annotations {
         Note::Release(is_released) => vec![(names::RELEASED, is_released.then(|| "true".into()))],
         Note::Origin(namespace) => vec![(names::HOME, Some(namespace.clone()))],
         Note::Found => vec![(names::FOUNDS, cluster.namespace())],
+        Note::Scale(scaled) => vec![
+            (names::SCALED_TO, scaled.as_ref().map(|scaled| scaled.nodes.to_string())),
+            (names::SCALED_WHY, scaled.as_ref().map(|scaled| scaled.why.clone())),
+        ],
+        Note::Short(is_short) => vec![(names::SHORT_SINCE, is_short.then(now))],
     }
 }
 

@@ -46,6 +46,7 @@ enum StatusGauge {
     Phase,
     Replacements,
     Initializing,
+    Limited,
 }
 
 /// One cluster's gauge values, by gauge and `what` label.
@@ -58,7 +59,7 @@ pub struct Metrics {
     seconds: Histogram,
     actions: Family<Kind, Counter>,
     deferred: Family<Labels, Counter>,
-    status: [Family<Labels, Gauge>; 3],
+    status: [Family<Labels, Gauge>; 4],
     drills: Family<Labels, Gauge>,
     /// The values last exported, by namespace and cluster. Used to remove stale series.
     exported: Mutex<BTreeMap<(String, String), Values>>,
@@ -87,6 +88,11 @@ impl Default for Metrics {
                 register(&mut registry, "cluster_phase", "1 for the current phase of a cluster"),
                 register(&mut registry, "replacements", "Instances that are being replaced, by step"),
                 register(&mut registry, "shards_initializing", "Shard copies being filled, by group"),
+                register(
+                    &mut registry,
+                    "scaling_limited",
+                    "1 while a cluster cannot add the instances that it needs",
+                ),
             ],
             drills: register(&mut registry, "drill_failed", "Whether a drill's last completed run failed"),
             exported: Mutex::default(),
@@ -110,6 +116,10 @@ impl Metrics {
         }
         for group in &plan.status.groups {
             values.insert((StatusGauge::Initializing, group.name.clone()), group.initializing_shards.into());
+        }
+        let mut conditions = plan.status.conditions.iter();
+        if let Some(limited) = conditions.find(|it| it.type_ == "ScalingLimited" && it.status == "True") {
+            values.insert((StatusGauge::Limited, limited.reason.clone()), 1);
         }
         self.export(namespace, cluster, values);
     }

@@ -1,6 +1,6 @@
 //! The parts of a plan: actions, deferrals and Events.
 
-use super::observed::{Leaving, Schedule, Shared};
+use super::observed::{Leaving, Scaled, Schedule, Shared};
 use operator_resources::{RestoreFrom, Template};
 use std::fmt;
 
@@ -105,6 +105,10 @@ pub enum Note {
     Origin(String),
     /// Chooses a restored volume as the founder of a separate cluster.
     Found,
+    /// Records the number of instances that the groups have grown to, or removes that record.
+    Scale(Option<Scaled>),
+    /// Records that the node is short of room from now on, or with `false` that it is not.
+    Short(bool),
 }
 
 /// Identifiers to record on an instance's PVC. A field that is `None` keeps its recorded value.
@@ -169,8 +173,9 @@ impl Action {
     /// Besides destructive actions, this covers decisions that must not be made twice: the name of a new instance, the
     /// creator or founder of a database, and the join token.
     pub fn needs_fresh_read(&self) -> bool {
-        let decides =
-            |note: &Note| matches!(note, Note::Create | Note::Found | Note::Leave(_) | Note::EndRefill);
+        let decides = |note: &Note| {
+            matches!(note, Note::Create | Note::Found | Note::Leave(_) | Note::EndRefill | Note::Scale(_))
+        };
         match self {
             Action::CreateClaim { .. } | Action::CreateToken | Action::Admin(_) => true,
             Action::Note { note, .. } => decides(note),
@@ -337,6 +342,8 @@ pub enum Reason {
     ZoneAway,
     /// The pod of a new instance cannot be scheduled.
     NoCapacity,
+    /// Nodes are short of room, and instances will be added.
+    Headroom,
     /// A network volume has not yet moved to the new machine, or could be written from both machines.
     NetworkVolume,
     /// An instance has not joined the database yet, or is not responding yet.
@@ -365,6 +372,7 @@ impl Reason {
             self,
             Reason::Grace
                 | Reason::Busy
+                | Reason::Headroom
                 | Reason::Starting
                 | Reason::Paused
                 | Reason::Off
@@ -388,6 +396,7 @@ impl Reason {
             Reason::TooManyAway => "TooManyAway",
             Reason::ZoneAway => "ZoneAway",
             Reason::NoCapacity => "NoCapacity",
+            Reason::Headroom => "Headroom",
             Reason::NetworkVolume => "NetworkVolume",
             Reason::Starting => "Starting",
             Reason::RolloutStuck => "RolloutStuck",

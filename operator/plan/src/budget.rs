@@ -7,7 +7,7 @@
 use super::evidence::pinned;
 use super::instances::{Instance, Instances};
 use super::observed::{Contents, CopyState, Database, Observed, Verdict};
-use super::{gates, removal, restart};
+use super::{autoscale, gates, removal, restart};
 
 /// The desired settings of the PodDisruptionBudget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,8 @@ pub fn budget(observed: &Observed) -> Budget {
     let instances = Instances::of(observed);
     let any = |is: &dyn Fn(&Instance) -> bool| instances.all.values().any(is);
     let database = observed.database.as_ref();
-    let staying = observed.claims.values().filter(|claim| claim.stays()).count() as u32;
+    let unscheduled = instances.all.values().filter(|it| autoscale::awaits_machine(observed, it)).count();
+    let staying = (observed.claims.values().filter(|claim| claim.stays()).count() - unscheduled) as u32;
     // No client can have written data before a PVC records the cluster ID.
     if !observed.claims.values().any(|claim| matches!(claim.contents, Contents::Of(_))) {
         return Budget { ready: staying.saturating_sub(1), guards_unready: false };
@@ -48,7 +49,7 @@ pub fn budget(observed: &Observed) -> Budget {
                 && database.zip(it.node_id()).is_some_and(|(database, id)| is(database, id))
         })
     };
-    let total = staying.max(observed.pods.len() as u32);
+    let total = staying.max((observed.pods.len() - unscheduled) as u32);
     // The only unready pod uses up the one eviction, so it does not block the drain of its own machine.
     let is_used_up = can_return && may_be_local && ready + 1 == total && any_unready(is_dispensable);
     let is_serving = any_unready(|database, id| database.is_up(id) && database.copies(id).next().is_some());

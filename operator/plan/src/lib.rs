@@ -30,6 +30,7 @@
 
 mod action;
 mod affinity;
+mod autoscale;
 mod backup;
 mod budget;
 mod check;
@@ -64,6 +65,7 @@ mod tests;
 
 pub use action::{Action, Deferral, Deletion, Event, Identity, Note, Reason, Request, Subject};
 pub use affinity::{Affinity, Term};
+pub use autoscale::{scaled_spec, shards};
 pub use budget::{Budget, budget};
 pub use evidence::is_gone_for_good;
 pub use instances::group_of;
@@ -124,6 +126,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some(spec) = &observed.spec else {
         return Plan { status: status::unreadable(observed), ..Plan::default() };
     };
+    let spec = &scaled_spec(observed, spec);
     let mut draft = Draft::new(observed, spec);
     if observed.deleting {
         deletion::advance(&mut draft);
@@ -173,9 +176,11 @@ fn advance(draft: &mut Draft) {
     collect::advance(draft);
     machines::release(draft);
     zone::heal(draft);
+    autoscale::heal(draft);
     scale::add(draft);
     // An invalid spec is never applied to a working cluster.
     if valid {
+        autoscale::advance(draft);
         scale::grow(draft);
         factor::advance(draft);
         scale::shrink(draft);

@@ -170,6 +170,18 @@ pub struct Claim {
     pub home: Option<String>,
     /// Namespace in which this restored volume was chosen to found a separate cluster.
     pub founds: Option<String>,
+    pub scaled: Option<Scaled>,
+    /// Time since which the node has been short of room.
+    pub short_since: Option<Ms>,
+}
+
+/// The annotations on the PVCs of a cluster that has scaled out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scaled {
+    /// Number of instances of each group, within its `nodes` and `maxNodes`.
+    pub nodes: u32,
+    /// The figure behind the last step.
+    pub why: String,
 }
 
 impl Claim {
@@ -462,6 +474,12 @@ pub struct Database {
     pub verdict: Verdict,
     /// Read only if the spec sets it.
     pub tenancy: Option<String>,
+    /// Number of replicas that are due, and that no node has room for.
+    pub copies_without_room: u64,
+    /// The throttle of moves in bytes per second, if one is set.
+    pub throttle: Option<u64>,
+    /// Whether a node names a cardinality explosion, or may do so. Read only if a group has `maxNodes`.
+    pub has_explosion: bool,
 }
 
 /// The database's own judgement of its safety, with its explanation.
@@ -533,6 +551,18 @@ pub struct Node {
     pub bytes_total: u64,
     /// Free space below which the node refuses writes, or 0 if unknown.
     pub bytes_reserved: u64,
+    /// Size of the node's samples, or 0 if unknown.
+    pub bytes_data: u64,
+    /// Space that only snapshots hold.
+    pub bytes_snapshots: u64,
+    /// Used share of the disk without its reserve.
+    pub disk_share: Option<f64>,
+    /// Used share of the series limit.
+    pub series_share: Option<f64>,
+    /// Whether the node refuses some new series.
+    pub is_at_series_limit: bool,
+    /// Rate at which clients write through the node.
+    pub samples_per_second: u64,
     /// Number of other live nodes that recently heard from this node, and the total number of nodes that could report
     /// on it.
     pub seen_by: Option<(u32, u32)>,

@@ -79,7 +79,7 @@ pub fn place(topology: &Topology) -> String {
 
 /// Describes the machines that a group lacks. The spec stays valid, because an autoscaler adds them for pending pods.
 pub fn shortage(observed: &Observed, group: &str) -> Option<String> {
-    let spec = observed.spec.as_ref()?;
+    let spec = &super::scaled_spec(observed, observed.spec.as_ref()?);
     let group = spec.group(group)?;
     machines(observed, group).or_else(|| room(observed, spec, group))
 }

@@ -10,7 +10,7 @@ use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
 use super::observed::{Impairment, Node, Observed, TroubleKind};
 use super::template::{is_on_trial, working};
-use super::{check, gates, removal, restart, restore};
+use super::{autoscale, check, gates, removal, restart, restore};
 use operator_resources::Span;
 
 /// Age after which a pod that is not ready counts as failing, even if it reports no problem.
@@ -23,6 +23,11 @@ pub fn advance(draft: &mut Draft) {
         draft.defer("", Reason::RolloutStuck, stopped(failure));
     }
     let mut outdated = draft.select(|instance| is_due(draft, instance));
+    // A pod without a machine proves nothing about the change, so it goes last.
+    let is_scheduled = |instance: &Instance| !autoscale::awaits_machine(draft.observed, instance);
+    if outdated.iter().any(is_scheduled) {
+        outdated.retain(is_scheduled);
+    }
     outdated.sort_by_key(|instance| draft.spec.groups.iter().position(|group| group.name == instance.group));
     if draft.spec.rollout.paused && !outdated.is_empty() {
         draft.defer("", Reason::Paused, "rollout.paused is true: pods are not updated");
@@ -84,6 +89,7 @@ fn is_unproven(draft: &Draft, instance: &Instance) -> bool {
         && !is_outdated(draft.observed, instance)
         && instance.pod.is_some_and(|pod| !pod.containers_ready)
         && !is_lost(draft, instance)
+        && !autoscale::awaits_machine(draft.observed, instance)
 }
 
 /// Returns a message if the spec's template fails for the instance.
@@ -195,7 +201,7 @@ fn waits(draft: &mut Draft, next: &Instance) -> Option<(Reason, String)> {
     // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
     let counts = |instance: &Instance| {
         let holds = match instance.role {
-            Role::Member => true,
+            Role::Member => !autoscale::awaits_machine(draft.observed, instance),
             Role::Leaving(_) => instance.node.is_some(),
             Role::Replacement | Role::Retired => false,
         };

@@ -9,7 +9,7 @@ use super::instances::{Instance, Role, group_of};
 use super::machines::{self, Protection};
 use super::observed::{Database, Ms, NodeState, Observed, Restore, Verdict};
 use super::quantity::format_bytes;
-use super::{backup, factor, refill, restart, rollout, storage};
+use super::{autoscale, backup, factor, refill, restart, rollout, storage};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use operator_resources::names::serial_of;
@@ -42,7 +42,9 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
 /// Status message of a ready cluster.
 const READY_MESSAGE: &str = "every instance is ready, and every shard has its copies";
 /// The reasons of conditions that also give an Event when they appear, each with whether that is a warning.
-const ANNOUNCED: [(&str, bool); 5] = [
+const ANNOUNCED: [(&str, bool); 7] = [
+    ("MaximumReached", true),
+    ("NoMachine", true),
     ("ReadOnly", true),
     ("RestoreSkipped", true),
     ("BackupFailed", true),
@@ -447,6 +449,9 @@ impl StatusBuilder<'_, '_> {
             Some(message) => yes("StorageResizing", "Resizing", &message),
             None => no("StorageResizing", "None", "all volumes have the requested size"),
         });
+        list.extend(autoscale::summary(self.draft).map(|summary| {
+            condition(observed, "ScalingLimited", Some(summary.is_limited), summary.reason, &summary.message)
+        }));
         list.push(match &progress {
             Some((reason, message)) => yes("Progressing", reason, message),
             None => no("Progressing", "Settled", "no changes are pending"),

@@ -25,9 +25,21 @@ pub fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
 /// Returns whether the node has used four fifths of the space that it may use. A volume that is a folder of a larger
 /// file system never has: other data counts as used there, and a larger claim would give no more space.
 fn is_filling_up(claim: &Claim, node: &Node) -> bool {
-    let has_own_file_system = node.bytes_total <= claim.capacity.saturating_add(claim.capacity / 4);
     // Unlike the free space, the used space is still right if it was reported before an expansion.
-    has_own_file_system && node.bytes_used > claim.capacity.saturating_sub(node.bytes_reserved) / 5 * 4
+    has_own_file_system(claim, node)
+        && node.bytes_used > claim.capacity.saturating_sub(node.bytes_reserved) / 5 * 4
+}
+
+pub fn has_own_file_system(claim: &Claim, node: &Node) -> bool {
+    node.bytes_total <= claim.capacity.saturating_add(claim.capacity / 4)
+}
+
+/// Returns whether the instance's volume will grow before it is full.
+pub fn can_grow(draft: &Draft, instance: &Instance) -> bool {
+    let storage = draft.spec.storage_of(instance.group);
+    let largest = bytes(&storage.size).max(storage.max_size.as_ref().and_then(bytes)).unwrap_or(0);
+    let volume = instance.claim.zip(instance.node);
+    volume.is_some_and(|(claim, (_, node))| claim.capacity < largest && has_own_file_system(claim, node))
 }
 
 /// Returns the wanted size of a group's volumes in bytes: `storage.size`, or more if they grow up to `storage.maxSize`.

@@ -99,7 +99,7 @@ pub struct ClusterSpec {
     #[x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"))]
     pub replication_factor: u8,
 
-    /// Number of shards, a power of two. The default is 64. Immutable.
+    /// Number of shards, a power of two. The default is 64, or enough for `maxNodes`. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024]").message("shards must be a power of two"))]
@@ -109,6 +109,10 @@ pub struct ClusterSpec {
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub groups: Vec<Group>,
+
+    /// Time for which a node must be short of room before groups with `maxNodes` grow. The default is 20m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scale_out_delay: Option<Span>,
 
     /// Persistent volume of each node.
     pub storage: Storage,
@@ -195,7 +199,8 @@ impl ClusterSpec {
 }
 
 /// The nodes of one failure domain.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("!has(self.maxNodes) || self.maxNodes >= self.nodes").message("maxNodes must be at least nodes: raise maxNodes, or lower nodes"))]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
     /// Name of the group. The database uses it as the zone of the group's nodes.
@@ -206,9 +211,14 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Topology>,
 
-    /// Number of database nodes in the group.
+    /// Number of database nodes in the group, or their minimum if `maxNodes` is set.
     #[schemars(range(min = 0, max = 100))]
     pub nodes: u32,
+
+    /// Number of nodes up to which the group grows automatically, when series or disks run short of room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 100))]
+    pub max_nodes: Option<u32>,
 
     /// Overrides `spec.storage` for this group.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -63,6 +63,12 @@ pub const RELEASED: &str = "sarsen.dev/releases-machine";
 pub const HOME: &str = "sarsen.dev/namespace";
 /// Annotation on the restored PVC that founds the separate cluster: the namespace of that cluster.
 pub const FOUNDS: &str = "sarsen.dev/founds-fork";
+/// PVC annotation: the number of instances that each group has grown to.
+pub const SCALED_TO: &str = "sarsen.dev/scaled-to";
+/// PVC annotation: the figure behind the last step of that growth.
+pub const SCALED_WHY: &str = "sarsen.dev/scaled-reason";
+/// PVC annotation: the time since which the node has been short of room.
+pub const SHORT_SINCE: &str = "sarsen.dev/short-of-room-since";
 
 /// PVC annotation: the `SarsenDrill` that marked the instance. The pod stays down until the annotation is removed.
 pub const DRILL: &str = "sarsen.dev/drill";

@@ -118,6 +118,9 @@ pub fn database(
             api::Safety::Degraded | api::Safety::Unknown => Verdict::Degraded(status.summary),
         },
         tenancy: None,
+        copies_without_room: status.headroom.map_or(0, |headroom| headroom.copies_without_room),
+        throttle: status.moves.limit_bytes_per_second,
+        has_explosion: false,
     })
 }
 
@@ -178,6 +181,12 @@ fn node(instance: String, member: api::Member) -> Option<(String, Node)> {
         bytes_used: disk.total_bytes.saturating_sub(disk.free_bytes),
         bytes_total: disk.total_bytes,
         bytes_reserved: disk.reserve_bytes,
+        bytes_data: member.data_bytes.unwrap_or(0),
+        bytes_snapshots: member.snapshots.map_or(0, |snapshots| snapshots.own_bytes),
+        disk_share: member.fullness.disk,
+        series_share: member.fullness.series,
+        is_at_series_limit: member.problems.iter().any(|problem| problem == "series_limit"),
+        samples_per_second: member.samples_per_second.unwrap_or(0),
         seen_by: member.seen_by.map(|seen| (seen.count, seen.of)),
         bytes_left: filling.bytes,
         eta_s: filling.eta_s,
@@ -238,7 +247,9 @@ mod tests {
                     "id": NODE, "zone": "a", "state": "up", "health": "up", "address": address("metrics-a-1"),
                     "http_address": "10.0.0.1:7420", "capacity": 100, "starts": 1, "shards": 64, "voter": true,
                     "read_only": true, "disk": { "free_bytes": 30, "total_bytes": 100, "reserve_bytes": 5 },
-                    "sick": true, "why": "takes no writes",
+                    "sick": true, "why": "takes no writes", "problems": ["read_only", "series_limit"],
+                    "data_bytes": 60, "snapshots": { "count": 1, "own_bytes": 8 },
+                    "fullness": { "disk": 0.75, "series": 0.5 }, "samples_per_second": 9,
                     "version": "0.1.0", "seen_by": { "count": 2, "of": 2 }, "epoch": 42, "copies": { "initializing": 0, "available": 64, "leaving": 0 },
                 },
                 {
@@ -258,6 +269,7 @@ mod tests {
                 { "id": 6, "kind": "add", "state": "done", "coming": NODE, "bytes": 1 },
             ],
             "waits_for": ["node b1 is away"],
+            "headroom": { "copies_without_room": 4 }, "moves": { "limit_bytes_per_second": 1024 },
             "autopilot": { "paused": false, "lease": { "holder": "sarsen-operator/db", "ttl_s": 60 }, "held": null },
         })
     }
@@ -283,6 +295,7 @@ mod tests {
         assert_eq!((read.cluster_id.as_str(), read.epoch), ("00112233445566778899aabbccddeeff", 42));
         assert_eq!((read.has_leader, read.factor, read.holds_lease), (true, 3, true));
         assert!(!read.has_data);
+        assert_eq!((read.copies_without_room, read.throttle), (4, Some(1024)));
         assert_eq!(read.verdict, Verdict::Degraded("one node is away".into()));
         assert_eq!(read.gone, ["metrics-a-0".to_owned()].into());
         let a = Node {
@@ -295,6 +308,12 @@ mod tests {
             bytes_used: 70,
             bytes_total: 100,
             bytes_reserved: 5,
+            bytes_data: 60,
+            bytes_snapshots: 8,
+            disk_share: Some(0.75),
+            series_share: Some(0.5),
+            is_at_series_limit: true,
+            samples_per_second: 9,
             seen_by: Some((2, 2)),
             bytes_left: 0,
             eta_s: None,

@@ -92,6 +92,13 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         }),
         template: None,
         updating: note(names::UPDATING),
+        scaled: note(names::SCALED_TO).and_then(|nodes| {
+            Some(crate::plan::Scaled {
+                nodes: nodes.parse().ok()?,
+                why: note(names::SCALED_WHY).unwrap_or_default(),
+            })
+        }),
+        short_since: note(names::SHORT_SINCE).and_then(|text| instant(&text)),
         // Earlier releases wrote `true`.
         vacated: note(names::VACATED).map(|text| instant(&text).unwrap_or(0)),
         released: note(names::RELEASED).is_some(),
@@ -319,6 +326,9 @@ mod tests {
                     "sarsen.dev/refills-since": "2026-01-01T00:00:04Z",
                     "sarsen.dev/namespace": "production",
                     "sarsen.dev/founds-fork": "db",
+                    "sarsen.dev/scaled-to": "3",
+                    "sarsen.dev/scaled-reason": "a figure",
+                    "sarsen.dev/short-of-room-since": "2026-01-01T00:00:05Z",
                 },
             },
             "spec": {
@@ -353,6 +363,8 @@ mod tests {
             host: Some(Host { name: "machine-1".into(), uid: "machine-uid".into(), machine: "0f0f".into() }),
             template: None,
             updating: Some("0123456789ab".into()),
+            scaled: Some(crate::plan::Scaled { nodes: 3, why: "a figure".into() }),
+            short_since: Some(at("2026-01-01T00:00:05Z")),
             vacated: Some(0),
             requests_refill: true,
             invalid_refill: None,

@@ -115,6 +115,8 @@ impl Observer {
         Observer::fetch_node_status(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
             Observer::versions(nodes, database, &pods, &mut memory).await;
+            let scales = cluster.spec.groups.iter().any(|group| group.max_nodes.is_some());
+            database.has_explosion = scales && Observer::has_explosion(nodes, database, &pods).await;
         }
         let now = jiff::Timestamp::now().as_millisecond();
         for (name, pod) in &mut pods {
@@ -338,6 +340,20 @@ impl Observer {
             let version = pods.get(&node.instance).and_then(|pod| versions.get(&pod.uid));
             node.version = version.cloned().unwrap_or_default();
         }
+    }
+
+    /// Returns whether a node that refuses series names a cardinality explosion, or does not answer.
+    async fn has_explosion(
+        nodes: &Database,
+        database: &plan::Database,
+        pods: &BTreeMap<String, Pod>,
+    ) -> bool {
+        let refusing = database.nodes.values().filter(|node| node.is_at_series_limit);
+        // All nodes have a sample of the same series, so a few of them tell.
+        let ips = refusing.filter_map(|node| pods.get(&node.instance)?.ip.as_deref());
+        let ask = ips.take(CONCURRENT_REQUESTS_MAX).map(|ip| nodes.get(ip, "/api/v1/status/node"));
+        let answers = futures_util::future::join_all(ask).await;
+        answers.into_iter().any(|answer| !answer.is_ok_and(|status| status["explosion"].is_null()))
     }
 
     /// Queries the node status of the unready pods, or of all pods if `all` is true. `all` is set while the database is

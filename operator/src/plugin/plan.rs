@@ -52,6 +52,13 @@ pub fn plan(known: &Snapshot) -> Plan {
     if let Some(progress) = progress.filter(|_| does.is_empty()) {
         does.push(progress.message.clone());
     }
+    // The condition has the figure behind the last step, or the limit of the next one.
+    let is_scaling = progress.is_some_and(|progress| progress.reason == "Scaling");
+    let scaling = reported.conditions.iter().find(|known| {
+        known.type_ == "ScalingLimited"
+            && (known.status == "True" || is_scaling && known.reason == "ScaledOut")
+    });
+    does.extend(scaling.map(|known| known.message.clone()));
     let name = &known.observed.name;
     let is_group = |about: &str| known.cluster.spec.groups.iter().any(|group| group.name == about);
     let waits = reported.waiting.iter().map(|waiting| {

@@ -18,6 +18,7 @@ pub fn suggested_fix(reason: &str, about: &str) -> Option<String> {
 fn general_advice(reason: &str) -> Option<&'static str> {
     Some(match reason {
         "Busy" => "wait",
+        "Headroom" => "wait, or raise spec.groups[].nodes to add instances at once",
         "Paused" => {
             "set spec.paused and spec.rollout.paused to false, and remove the annotation sarsen.dev/pause"
         }

@@ -55,7 +55,8 @@ fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
     }
 
     let alerts = alerts();
-    for (_, expr) in &alerts {
+    // The tests on Kubernetes check the metrics of the operator.
+    for (_, expr) in alerts.iter().filter(|(_, expr)| !expr.starts_with("sarsen_operator_")) {
         for matchers in query::parser::parse(expr).unwrap().selectors() {
             // Only check that the labels of non-equality matchers exist, because a healthy node has no series that
             // match selectors for failed requests.

@@ -202,6 +202,14 @@ const ALERTS: &[Alert] = &[
         example: &[("sarsen_cluster_copies_without_room", "12")],
     },
     Alert {
+        name: "SarsenScalingLimited",
+        severity: "warning",
+        minutes: 30,
+        expr: "sarsen_operator_scaling_limited == 1",
+        summary: "The operator cannot add the instances that {{ $labels.cluster }} needs: {{ $labels.what }}. `kubectl sarsen plan` says why.",
+        example: &[(r#"sarsen_operator_scaling_limited{cluster="metrics",what="MaximumReached"}"#, "1")],
+    },
+    Alert {
         name: "SarsenAutopilotHeld",
         severity: "warning",
         minutes: 5,

@@ -84,6 +84,8 @@ impl World {
                     .filter(|_| heard),
                 is_catching_up: self.objects.catching_up.contains(&member.instance),
                 bytes_used: self.objects.bytes_used.get(&member.instance).copied().unwrap_or(0),
+                series_share: heard.then(|| self.series_share()),
+                disk_share: heard.then_some(0.0),
                 ..Node::default()
             };
             (id.clone(), node)
@@ -116,7 +118,8 @@ impl World {
             holds_lease: true,
             backups: Backups::default(),
             verdict: self.verdict(),
-            tenancy: None,
+            has_explosion: self.load.is_explosion,
+            ..Database::default()
         }
     }
 

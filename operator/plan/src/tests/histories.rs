@@ -27,10 +27,12 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     world.objects.is_cached = !careful && dice.one_in(4);
     let cached = if world.objects.is_cached { old.clone() } else { world.observe() };
     if world.let_in && world.lacks_secret() {
-        assert!(
-            budget(&world.observe()).ready as usize >= world.pods.len(),
-            "an evicted pod could not return"
-        );
+        // The budget of a cluster that scales leaves out empty pods without a machine.
+        let scales = world.spec.groups.iter().any(|group| group.max_nodes.is_some());
+        let is_empty = |name: &String| world.claims.get(name).is_some_and(|claim| !claim.is_used());
+        let pods =
+            world.pods.iter().filter(|(name, pod)| !(scales && pod.machine.is_none() && is_empty(name)));
+        assert!(budget(&world.observe()).ready as usize >= pods.count(), "an evicted pod could not return");
     }
     let mut decided = plan(&cached);
     if decided.needs_fresh_read() {
@@ -333,6 +335,11 @@ fn calm(world: &mut World, dice: &mut Dice, old: &Observed) {
 }
 
 fn history(seed: u64) {
+    history_of(seed, false);
+}
+
+/// Runs a history. If it `scales`, the groups have maxima and the load changes.
+fn history_of(seed: u64, scales: bool) {
     let mut dice = Dice(seed);
     let mut spec = spec(1 + dice.below(2) as u32);
     if dice.one_in(3) {
@@ -343,6 +350,11 @@ fn history(seed: u64) {
     }
     spec.failure_policy.max_concurrent_replacements = 1 + dice.below(2) as u32;
     spec.storage.max_size = dice.one_in(3).then(|| Quantity("200Gi".into()));
+    if scales {
+        let max_nodes = 2 + dice.below(3) as u32;
+        spec.groups.iter_mut().for_each(|group| group.max_nodes = Some(max_nodes));
+        spec.scale_out_delay = Some(Span::seconds(20 * dice.below(4) as u64));
+    }
     let mut world = World::new(spec, 2 + dice.below(2));
     (world.may_look, world.expands) = (!dice.one_in(6), dice.one_in(2));
     if dice.one_in(2) {
@@ -362,6 +374,9 @@ fn history(seed: u64) {
             let was_safe = !world.moves_onto_lost_volume();
             trouble(&mut world, &mut dice);
             is_second_loss |= was_safe && world.moves_onto_lost_volume();
+        }
+        if scales && dice.one_in(6) {
+            world.change_load(&mut dice);
         }
         // Start a drill before the faults begin, so that they can overlap with it.
         if moment == quiet / 2 && dice.one_in(2) {
@@ -492,7 +507,7 @@ fn random_histories_lose_no_data_and_end_healthy() {
         for thread in 0..threads {
             scope.spawn(move || {
                 for seed in (first + thread..first + count).step_by(threads as usize) {
-                    let outcome = std::panic::catch_unwind(|| history(seed));
+                    let outcome = std::panic::catch_unwind(|| history_of(seed, seed % 2 == 1));
                     assert!(outcome.is_ok(), "SEED={seed}");
                 }
             });

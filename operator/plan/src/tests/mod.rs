@@ -9,6 +9,7 @@ mod disks;
 mod drills;
 mod histories;
 mod interplay;
+mod load;
 mod losses;
 mod machines;
 mod mistakes;
@@ -17,6 +18,7 @@ mod networks;
 mod objects;
 mod refills;
 mod restores;
+mod scaling;
 mod story;
 mod world;
 

@@ -4,6 +4,7 @@
 use super::super::*;
 use super::database::Db;
 use super::disks::{Disk, Network, Zombie};
+use super::load::Load;
 use super::objects::{DISK_BYTES_MAX, Objects};
 use operator_resources::{ClusterSpec, ClusterStatus, DeletePolicy, SarsenDrill};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,7 @@ pub struct World {
     /// Whether the current version crashes.
     pub broken_version: bool,
     pub objects: Objects,
+    pub load: Load,
     pub paused: bool,
     pub boxes: BTreeMap<String, Box_>,
     pub claims: BTreeMap<String, Claim>,
@@ -107,6 +109,7 @@ impl World {
             version: 1,
             broken_version: false,
             objects: Objects::default(),
+            load: Load::default(),
             paused: false,
             boxes: BTreeMap::new(),
             claims: BTreeMap::new(),
@@ -554,6 +557,7 @@ impl World {
     /// Executes an action if its preconditions still hold, and asserts that it is safe.
     pub fn act(&mut self, action: &Action) {
         self.tell(action);
+        self.check_scaling(action);
         self.act_on_objects(action);
         match action {
             Action::AddFinalizer => self.finalizer = true,
@@ -621,6 +625,11 @@ impl World {
                     }
                     Note::Origin(namespace) => claim.home = Some(namespace.clone()),
                     Note::Found => claim.founds = Some("here".into()),
+                    Note::Short(is_short) => claim.short_since = is_short.then_some(now),
+                    Note::Scale(scaled) => {
+                        claim.scaled = scaled.clone();
+                        self.check_record();
+                    }
                     Note::Leave(why) => claim.leaving = Some(*why),
                     Note::Retire => claim.retired = Some(now),
                     Note::Settle => claim.replaces = None,
@@ -765,8 +774,13 @@ impl World {
                 })
                 .map(|(name, _)| name)
                 .collect();
-            if there.len() != group.nodes as usize {
-                return Err(format!("group {} has {there:?}, {} are wanted", group.name, group.nodes));
+            if there.len() != self.wanted(group) || self.must_grow() {
+                return Err(format!(
+                    "group {} has {there:?}, {} are wanted: {:?}",
+                    group.name,
+                    self.wanted(group),
+                    self.load
+                ));
             }
             for name in there {
                 let pod = self.pods.get(name);

@@ -75,7 +75,7 @@ fn rules_look_at_bounded_things_only() {
             assert!(schema[bound].is_u64() || is_value_of_a_map, "{bound} of {schema}");
         });
     }
-    assert_eq!(rules, 16);
+    assert_eq!(rules, 17);
 }
 
 fn walk(schema: &Value, visit: &mut impl FnMut(&Value)) {

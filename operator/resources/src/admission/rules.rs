@@ -55,6 +55,13 @@ fn names_are_short_and_such_that_services_can_have_them() {
 }
 
 #[test]
+fn maximum_of_a_group_is_at_least_its_nodes() {
+    for (max_nodes, expected) in [(2, "maxNodes must be at least nodes"), (3, ""), (101, "out of bounds")] {
+        check_new("/spec/groups/0", json!({"name": "a", "nodes": 3, "maxNodes": max_nodes}), expected);
+    }
+}
+
+#[test]
 fn copies_are_an_odd_number_and_each_has_a_group_with_nodes() {
     for (copies, expected) in
         [(1, ""), (2, "must be odd"), (3, ""), (4, "must be odd"), (5, "fewer groups"), (9, "out of bounds")]

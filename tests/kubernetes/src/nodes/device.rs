@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use tests::namespaces::{attempt, run};
 
-/// Size of the device. Its image file is sparse.
+/// Default size of a device. Its image file is sparse.
 const BYTES: u64 = 2 << 30;
 /// Size of the device after it fails. A file system's leading metadata alone is larger.
 const BYTES_LEFT: u64 = 64 << 10;
@@ -19,19 +19,25 @@ const BYTES_LEFT: u64 = 64 << 10;
 /// A mounted loop device. Dropping it unmounts it.
 pub struct Device {
     image: PathBuf,
+    bytes: u64,
     mounted: PathBuf,
 }
 
 impl Kubernetes {
     /// Mounts a new device at a host's volume directory, which must be empty.
     pub fn device(&self, host: &str) -> Device {
+        self.device_of(host, BYTES)
+    }
+
+    /// Like [`Kubernetes::device`], with a size.
+    pub fn device_of(&self, host: &str, bytes: u64) -> Device {
         let mounted = self.disk(host);
         assert!(
             fs::read_dir(&mounted).is_ok_and(|mut disk| disk.next().is_none()),
             "{host} has no volumes yet"
         );
         let image = self.dir().join(format!("{host}.img"));
-        let device = Device { image, mounted };
+        let device = Device { image, bytes, mounted };
         device.format();
         device.mount();
         device
@@ -59,7 +65,7 @@ impl Device {
         // The mount namespaces of other pods may keep the old file system in use, so it keeps its own file.
         run(&format!("rm -f {}", self.image.display()));
         let file = File::options().write(true).create_new(true).open(&self.image);
-        file.and_then(|file| file.set_len(BYTES)).expect("a file can be made");
+        file.and_then(|file| file.set_len(self.bytes)).expect("a file can be made");
         run(&format!("mkfs.ext4 -q -F {}", self.image.display()));
     }
 

@@ -24,6 +24,7 @@ mod refusals;
 mod restores;
 mod rollouts;
 mod scale;
+mod scaling_out;
 mod security;
 mod sick;
 mod specs;
@@ -122,11 +123,13 @@ impl Case {
         self.kubernetes.must(async move { install(&client, NAMESPACE).await });
     }
 
-    fn start_operator(&self) {
+    /// Starts the operator, and returns a client for its metrics.
+    fn start_operator(&self) -> Client {
         let client = self.kubernetes.client();
         let token = self.kubernetes.must(async move { token(&client, NAMESPACE).await });
-        *self.operator.lock() =
-            Some(start_operator(&self.kubernetes.control, &token, self.dir.path(), NAMESPACE).0);
+        let (process, metrics) = start_operator(&self.kubernetes.control, &token, self.dir.path(), NAMESPACE);
+        *self.operator.lock() = Some(process);
+        metrics
     }
 
     fn kill_operator(&self) {

@@ -9,7 +9,7 @@ fn group(name: &str, zone: &str, nodes: u32) -> Value {
 
 impl Case {
     /// Waits until exactly the given instances exist and the cluster is healthy.
-    fn await_instances(&self, wanted: &[&str]) -> Duration {
+    pub(super) fn await_instances(&self, wanted: &[&str]) -> Duration {
         let began = Instant::now();
         self.await_status(&format!("{wanted:?}"), |status| {
             condition(status, "Ready") == "True"

@@ -190,6 +190,13 @@ spec:
                 items:
                   description: The nodes of one failure domain.
                   properties:
+                    maxNodes:
+                      description: >-
+                        Number of nodes up to which the group grows automatically, when series or disks
+                        run short of room.
+                      maximum: 100.0
+                      minimum: 0.0
+                      type: integer
                     name:
                       description: Name of the group. The database uses it as the zone of the group's nodes.
                       maxLength: 15
@@ -197,7 +204,7 @@ spec:
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                       type: string
                     nodes:
-                      description: Number of database nodes in the group.
+                      description: Number of database nodes in the group, or their minimum if `maxNodes` is set.
                       maximum: 100.0
                       minimum: 0.0
                       type: integer
@@ -280,6 +287,9 @@ spec:
                   - name
                   - nodes
                   type: object
+                  x-kubernetes-validations:
+                  - message: "maxNodes must be at least nodes: raise maxNodes, or lower nodes"
+                    rule: "!has(self.maxNodes) || self.maxNodes >= self.nodes"
                 maxItems: 32
                 minItems: 1
                 type: array
@@ -592,6 +602,13 @@ spec:
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
                 type: object
+              scaleOutDelay:
+                description: >-
+                  Time for which a node must be short of room before groups with `maxNodes` grow.
+                  The default is 20m.
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
+                type: string
               security:
                 default: {}
                 description: Authentication, TLS and a NetworkPolicy.
@@ -710,7 +727,9 @@ spec:
                       rule: "!has(self.secretName) || !has(self.issuerRef)"
                 type: object
               shards:
-                description: Number of shards, a power of two. The default is 64. Immutable.
+                description: >-
+                  Number of shards, a power of two. The default is 64, or enough for `maxNodes`.
+                  Immutable.
                 maximum: 1024.0
                 minimum: 1.0
                 type: integer
