@@ -6,8 +6,8 @@
 
 use super::evidence::pinned;
 use super::instances::{Instance, Instances};
-use super::observed::{Contents, CopyState, Database, Observed, Verdict};
-use super::{autoscale, gates, removal, restart};
+use super::observed::{Contents, Database, Observed, Verdict};
+use super::{gates, removal, restart};
 
 /// The desired settings of the PodDisruptionBudget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub fn budget(observed: &Observed) -> Budget {
     let instances = Instances::of(observed);
     let any = |is: &dyn Fn(&Instance) -> bool| instances.all.values().any(is);
     let database = observed.database.as_ref();
-    let unscheduled = instances.all.values().filter(|it| autoscale::awaits_machine(observed, it)).count();
+    let unscheduled = instances.all.values().filter(|it| it.awaits_machine).count();
     let staying = (observed.claims.values().filter(|claim| claim.stays()).count() - unscheduled) as u32;
     // No client can have written data before a PVC records the cluster ID.
     if !observed.claims.values().any(|claim| matches!(claim.contents, Contents::Of(_))) {
@@ -58,8 +58,7 @@ pub fn budget(observed: &Observed) -> Budget {
 
 /// Returns whether the database judges itself safe, and no replica is moving.
 fn is_safe(database: &Database) -> bool {
-    database.verdict == Verdict::Safe
-        && database.shards.iter().flatten().all(|copy| copy.state == CopyState::Available)
+    database.verdict == Verdict::Safe && !database.is_moving()
 }
 
 /// Returns whether the node is down, and all reads and writes work without it.

@@ -5,6 +5,7 @@ use super::observed::{
     Claim, Copy, CopyState, Database, Health, Impairment, Leaving, Machine, Node, NodeState, Observed, Pod,
     Replaces, TroubleKind,
 };
+use operator_resources::Group;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A PVC with its pod and its database node. Instance names are never reused.
@@ -18,6 +19,9 @@ pub struct Instance<'a> {
     /// The database node and its ID.
     pub node: Option<(&'a str, &'a Node)>,
     pub role: Role,
+    /// Whether the instance is a new one of a group that scales out, and no machine has room for its pod. It holds
+    /// nothing, so no other work waits for it.
+    pub awaits_machine: bool,
 }
 
 /// The lifecycle state of an instance.
@@ -91,7 +95,14 @@ impl<'a> Instances<'a> {
                 }
                 _ => Role::Member,
             };
-            Instance { name, group, claim, pod, node: members.get(name).copied(), role }
+            let node = members.get(name).copied();
+            let awaits_machine =
+                observed.spec.as_ref().and_then(|spec| spec.group(group)).is_some_and(Group::scales)
+                    && role == Role::Member
+                    && node.is_none()
+                    && claim.is_some_and(|claim| !claim.is_used())
+                    && pod.is_some_and(|pod| pod.unschedulable.is_some());
+            Instance { name, group, claim, pod, node, role, awaits_machine }
         };
         let all = names.into_iter().map(|name| (name, instance(name))).collect();
         Instances { all, observed }
@@ -208,6 +219,11 @@ impl Database {
     /// Returns the replicas assigned to `node`, including incomplete replicas.
     pub fn copies<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Copy> {
         self.shards.iter().flatten().filter(move |copy| copy.node == node)
+    }
+
+    /// Returns whether any replica is being moved or rebuilt.
+    pub fn is_moving(&self) -> bool {
+        self.shards.iter().flatten().any(|copy| copy.state != CopyState::Available)
     }
 
     /// Returns whether `node` has received all its replicas. Replicas are copied in batches, and none is initializing

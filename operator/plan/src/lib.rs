@@ -176,7 +176,6 @@ fn advance(draft: &mut Draft) {
     collect::advance(draft);
     machines::release(draft);
     zone::heal(draft);
-    autoscale::heal(draft);
     scale::add(draft);
     // An invalid spec is never applied to a working cluster.
     if valid {

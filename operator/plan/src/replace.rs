@@ -16,7 +16,7 @@ use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::{Health, Leaving, NodeState, TroubleKind};
 use super::{machines, removal, storage};
-use operator_resources::Span;
+use operator_resources::{Group, Span};
 use std::collections::BTreeSet;
 
 /// Time for which a lost instance's pod stays deleted while its replacement has no machine.
@@ -263,6 +263,7 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         draft.defer(old.name, if unschedulable { Reason::NoCapacity } else { Reason::Starting }, message);
         if unschedulable {
             vacate(draft, old);
+            rebuild_elsewhere(draft, new, old);
         }
         return;
     };
@@ -298,6 +299,38 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     if draft.act(Action::Admin(request)) {
         let message = format!("{} has replaced {} in the placement", new.name, old.name);
         draft.event_on_success(old.name, false, "ReplacementCommitted", message);
+    }
+}
+
+/// Rebuilds the replicas of a lost instance on the other nodes, because `new` gets no machine. This is only for groups
+/// that scale out, which may have used up their spare machines.
+fn rebuild_elsewhere(draft: &mut Draft, new: &Instance, old: &Instance) {
+    let (Some(database), Some((id, node)), Some(replaces)) =
+        (&draft.observed.database, old.node, new.replaces())
+    else {
+        return;
+    };
+    let holders =
+        database.nodes.iter().filter(|(id, node)| node.state == NodeState::Up && database.is_up(id));
+    let would_help = draft.spec.group(old.group).is_some_and(Group::scales)
+        && node.state == NodeState::Up
+        && old.is_down()
+        && holders.count() >= database.factor;
+    // An autoscaler needs some minutes to add a machine.
+    let grace = draft.spec.failure_policy.pending_volume_grace;
+    if !would_help || !draft.has_elapsed(replaces.since, grace) || draft.is_disruptive() {
+        return;
+    }
+
+    let Some(kind) = lost(draft, old) else { return };
+    let requested = kind == Kind::Requested;
+    let request = Request::Heal { node: id.into(), epoch: database.epoch };
+    if may_replace(draft, old, gates::mode(draft.spec, requested), requested)
+        && draft.act(Action::Admin(request))
+    {
+        let message =
+            format!("no machine has room to replace {}: rebuilding its copies on the other nodes", old.name);
+        draft.event_on_success(old.name, true, "RebuildingElsewhere", message);
     }
 }
 

@@ -10,7 +10,7 @@ use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
 use super::observed::{Impairment, Node, Observed, TroubleKind};
 use super::template::{is_on_trial, working};
-use super::{autoscale, check, gates, removal, restart, restore};
+use super::{check, gates, removal, restart, restore};
 use operator_resources::Span;
 
 /// Age after which a pod that is not ready counts as failing, even if it reports no problem.
@@ -24,7 +24,7 @@ pub fn advance(draft: &mut Draft) {
     }
     let mut outdated = draft.select(|instance| is_due(draft, instance));
     // A pod without a machine proves nothing about the change, so it goes last.
-    let is_scheduled = |instance: &Instance| !autoscale::awaits_machine(draft.observed, instance);
+    let is_scheduled = |instance: &Instance| !instance.awaits_machine;
     if outdated.iter().any(is_scheduled) {
         outdated.retain(is_scheduled);
     }
@@ -89,7 +89,7 @@ fn is_unproven(draft: &Draft, instance: &Instance) -> bool {
         && !is_outdated(draft.observed, instance)
         && instance.pod.is_some_and(|pod| !pod.containers_ready)
         && !is_lost(draft, instance)
-        && !autoscale::awaits_machine(draft.observed, instance)
+        && !instance.awaits_machine
 }
 
 /// Returns a message if the spec's template fails for the instance.
@@ -201,7 +201,7 @@ fn waits(draft: &mut Draft, next: &Instance) -> Option<(Reason, String)> {
     // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
     let counts = |instance: &Instance| {
         let holds = match instance.role {
-            Role::Member => !autoscale::awaits_machine(draft.observed, instance),
+            Role::Member => !instance.awaits_machine,
             Role::Leaving(_) => instance.node.is_some(),
             Role::Replacement | Role::Retired => false,
         };

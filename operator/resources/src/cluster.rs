@@ -192,6 +192,11 @@ impl ClusterSpec {
         self.groups.iter().find(|group| group.name == name)
     }
 
+    /// Returns whether any group scales out.
+    pub fn scales(&self) -> bool {
+        self.groups.iter().any(Group::scales)
+    }
+
     /// Returns the group's storage settings, or the cluster's if the group has none.
     pub fn storage_of(&self, group: &str) -> &Storage {
         self.group(group).and_then(|group| group.storage.as_ref()).unwrap_or(&self.storage)
@@ -228,6 +233,13 @@ pub struct Group {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "schema::amounts")]
     #[schemars(schema_with = "schema::resources")]
     pub resources: Option<ResourceRequirements>,
+}
+
+impl Group {
+    /// Returns whether the operator may add instances to the group.
+    pub const fn scales(&self) -> bool {
+        self.max_nodes.is_some()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

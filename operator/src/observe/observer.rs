@@ -115,8 +115,8 @@ impl Observer {
         Observer::fetch_node_status(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
             Observer::versions(nodes, database, &pods, &mut memory).await;
-            let scales = cluster.spec.groups.iter().any(|group| group.max_nodes.is_some());
-            database.has_explosion = scales && Observer::has_explosion(nodes, database, &pods).await;
+            database.has_explosion =
+                cluster.spec.scales() && Observer::has_explosion(nodes, database, &pods).await;
         }
         let now = jiff::Timestamp::now().as_millisecond();
         for (name, pod) in &mut pods {

@@ -9,13 +9,12 @@
 
 mod need;
 
-use super::action::{Action, Note, Reason, Request};
+use super::action::{Note, Reason};
 use super::draft::Draft;
-use super::gates::{self, Gate};
 use super::instances::{Instance, Role};
-use super::observed::{CopyState, Database, NodeState, Observed, Scaled};
+use super::observed::{Database, Ms, NodeState, Observed, Scaled};
 use super::quantity::bytes;
-use super::{replace, rollout};
+use super::rollout;
 use need::{Need, Reading};
 use operator_resources::{ClusterSpec, Group, Span};
 
@@ -59,7 +58,7 @@ pub fn scaled_spec(observed: &Observed, spec: &ClusterSpec) -> ClusterSpec {
 /// Returns the number of shards for a new database, if `spec.shards` is unset and its largest size needs more than the
 /// default.
 pub fn shards(spec: &ClusterSpec) -> Option<u32> {
-    if spec.shards.is_some() || spec.groups.iter().all(|group| group.max_nodes.is_none()) {
+    if spec.shards.is_some() || !spec.scales() {
         return None;
     }
 
@@ -71,17 +70,6 @@ pub fn shards(spec: &ClusterSpec) -> Option<u32> {
     };
     let needed = spec.groups.iter().map(shards_of).sum::<u64>().div_ceil(spec.replication_factor.into());
     (needed > SHARDS.0).then(|| needed.min(SHARDS.1).next_power_of_two() as u32)
-}
-
-/// Returns whether the instance is a new one of a group that scales out, and no machine has room for its pod. It holds
-/// nothing, so no other work waits for it.
-pub fn awaits_machine(observed: &Observed, instance: &Instance) -> bool {
-    let group = observed.spec.as_ref().and_then(|spec| spec.group(instance.group));
-    group.is_some_and(|group| group.max_nodes.is_some())
-        && instance.role == Role::Member
-        && instance.node.is_none()
-        && instance.claim.is_some_and(|claim| !claim.is_used())
-        && instance.pod.is_some_and(|pod| pod.unschedulable.is_some())
 }
 
 /// Returns whether the group may have one more instance, which would get a shard.
@@ -103,24 +91,26 @@ fn is_complete(draft: &Draft, group: &Group) -> bool {
 /// The figures also mislead while nodes carry the replicas of a lost one. Only replicas without room count then.
 fn open_groups<'a>(draft: &Draft<'a>, database: &Database) -> Vec<&'a Group> {
     let groups = || draft.spec.groups.iter();
-    let is_moving = database.shards.iter().flatten().any(|copy| copy.state != CopyState::Available);
     let is_at_rest = database.jobs.is_empty()
         && database.nodes.values().all(|node| node.state == NodeState::Up)
         && draft.instances.replacements().next().is_none()
         && groups().all(|group| is_complete(draft, group));
-    if is_moving || !(is_at_rest || database.copies_without_room > 0) {
+    if database.is_moving() || !(is_at_rest || database.copies_without_room > 0) {
         return Vec::new();
     }
     groups().filter(|group| is_complete(draft, group) && may_grow(draft, database, group)).collect()
 }
 
-/// Records the need for room, and adds an instance to the smallest groups once it has lasted.
-pub fn advance(draft: &mut Draft) {
-    keep_record(draft);
-    let Some(database) = draft.observed.database.as_ref().filter(|it| it.has_leader) else { return };
-    let open = open_groups(draft, database);
+/// A need that a PVC has recorded.
+struct Shortage<'a> {
+    instance: Instance<'a>,
+    need: Need,
+    since: Ms,
+}
 
-    let mut needs = Vec::new();
+/// Records on the PVCs since when the instances of the `open` groups are short of room. Returns the recorded needs.
+fn record_needs<'a>(draft: &mut Draft<'a>, database: &Database, open: &[&Group]) -> Vec<Shortage<'a>> {
+    let mut shortages = Vec::new();
     for instance in draft.all() {
         let Some(claim) = instance.claim.filter(|claim| claim.stays()) else { continue };
         let is_open = open.iter().any(|group| group.name == instance.group);
@@ -128,35 +118,43 @@ pub fn advance(draft: &mut Draft) {
         match (reading, claim.short_since) {
             (Reading::Room, Some(_)) => drop(draft.note(&instance, Note::Short(false))),
             (Reading::Short(_), None) => drop(draft.note(&instance, Note::Short(true))),
-            (Reading::Short(need), Some(since)) => needs.push((since, need, instance)),
+            (Reading::Short(need), Some(since)) => shortages.push(Shortage { instance, need, since }),
             (Reading::Room | Reading::Unknown, _) => {}
         }
     }
+    shortages
+}
+
+/// Adds an instance to the smallest groups once a need for room has lasted.
+pub fn advance(draft: &mut Draft) {
+    keep_record(draft);
+    let Some(database) = draft.observed.database.as_ref().filter(|it| it.has_leader) else { return };
+    let open = open_groups(draft, database);
+    let shortages = record_needs(draft, database, &open);
 
     let has_grown = recorded(draft.observed).is_some();
-    let delay_of = |need: &Need| need.delay(delay(draft.spec), has_grown);
-    let first = needs.iter().min_by_key(|(since, need, _)| since.saturating_add_unsigned(delay_of(need).0));
-    let (Some((since, need, instance)), Some(fewest)) = (first, open.iter().map(|it| it.nodes).min()) else {
-        return;
-    };
-    let (wait, why) = (delay_of(need), need.describe(instance.name));
-    if !draft.has_elapsed(*since, wait) {
-        return draft.defer(
-            "",
-            Reason::Headroom,
-            format!("{why}: instances are added if that lasts for {wait}"),
-        );
+    let delay_of = |shortage: &Shortage| shortage.need.delay(delay(draft.spec), has_grown);
+    let first = shortages.iter().min_by_key(|it| it.since.saturating_add_unsigned(delay_of(it).0));
+    let (Some(first), Some(fewest)) = (first, open.iter().map(|group| group.nodes).min()) else { return };
+
+    let wait = delay_of(first);
+    let why = first.need.describe(first.instance.name);
+    if !draft.has_elapsed(first.since, wait) {
+        let message = format!("{why}: instances are added if that lasts for {wait}");
+        return draft.defer("", Reason::Headroom, message);
     }
-    if let Err((_, message)) = is_calm(draft, database) {
-        return draft.defer("", Reason::Headroom, format!("{why}: instances are added once {message}"));
+    if let Some(awaited) = awaited(draft, database) {
+        return draft.defer("", Reason::Headroom, format!("{why}: instances are added once {awaited}"));
     }
 
     let scaled = Scaled { nodes: fewest + 1, why };
     let message = describe(&scaled);
-    if draft.note(instance, Note::Scale(Some(scaled))) {
+    if draft.note(&first.instance, Note::Scale(Some(scaled))) {
         draft.event_on_success("", false, "ScalingOut", message);
         // The next step needs a new measurement.
-        needs.iter().for_each(|(.., instance)| _ = draft.note(instance, Note::Short(false)));
+        for shortage in &shortages {
+            draft.note(&shortage.instance, Note::Short(false));
+        }
     }
 }
 
@@ -182,72 +180,37 @@ fn keep_record(draft: &mut Draft) {
     }
 }
 
-/// Checks that no other change is under way. The error completes the sentence "instances are added once".
-fn is_calm(draft: &Draft, database: &Database) -> Gate {
-    let wait = |message: String| Err((Reason::Busy, message));
+/// Describes another change that is under way. The text completes the sentence "instances are added once".
+fn awaited(draft: &Draft, database: &Database) -> Option<String> {
     if database.is_restoring(draft.spec) {
-        return wait("the restore has ended".into());
+        return Some("the restore has ended".into());
     }
     // Nodes that are away are the cause of replicas without room.
     if database.copies_without_room > 0 {
-        return Ok(());
+        return None;
     }
 
     for instance in draft.instances.all.values().filter(|instance| instance.role == Role::Member) {
         if !instance.is_up() || draft.evidence.contains_key(instance.name) {
-            return wait(format!("{} is back", instance.name));
+            return Some(format!("{} is back", instance.name));
         }
         // The change may give the nodes more room.
         if rollout::is_outdated(draft.observed, instance) && !draft.spec.rollout.paused {
-            return wait("the rollout has ended".into());
+            return Some("the rollout has ended".into());
         }
     }
-    Ok(())
-}
-
-/// Rebuilds the replicas of a lost instance on the other nodes if its replacement gets no machine. Scaling out may
-/// have used up the spare machines.
-pub fn heal(draft: &mut Draft) {
-    let Ok(database) = gates::database(draft.observed) else { return };
-    let is_unplaced = |new: &Instance| {
-        let scales = draft.spec.group(new.group).is_some_and(|group| group.max_nodes.is_some());
-        scales && new.pod.is_some_and(|pod| pod.unschedulable.is_some())
-    };
-    let waiting = draft.instances.replacements().filter(|(new, _)| is_unplaced(new));
-    let waiting = Vec::from_iter(
-        waiting.filter_map(|(new, old)| Some((new.replaces()?.since, draft.instances.get(old)?.clone()))),
-    );
-    let holders =
-        database.nodes.iter().filter(|(id, node)| node.state == NodeState::Up && database.is_up(id));
-    if holders.count() < database.factor {
-        return;
-    }
-
-    for (since, old) in waiting {
-        let Some((id, _)) = old.node.filter(|(_, node)| node.state == NodeState::Up && old.is_down()) else {
-            continue;
-        };
-        // An autoscaler needs some minutes to add a machine.
-        let is_due = draft.has_elapsed(since, draft.spec.failure_policy.pending_volume_grace)
-            && replace::lost(draft, &old).is_some();
-        let is_allowed = gates::mode(draft.spec, true).and(replace::keeps_quorum(draft, &old)).is_ok();
-        let request = Request::Heal { node: id.into(), epoch: database.epoch };
-        if is_due && is_allowed && !draft.is_disruptive() && draft.act(Action::Admin(request)) {
-            let message = format!(
-                "no machine has room to replace {}: rebuilding its copies on the other nodes",
-                old.name
-            );
-            draft.event_on_success(old.name, true, "RebuildingElsewhere", message);
-        }
-    }
+    None
 }
 
 /// Returns the state of scaling out, or `None` if no group has `maxNodes`.
 pub fn summary(draft: &Draft) -> Option<Summary> {
-    draft.spec.groups.iter().find(|group| group.max_nodes.is_some())?;
+    if !draft.spec.scales() {
+        return None;
+    }
+
     let limited = |reason, message| Some(Summary { is_limited: true, reason, message });
     let observed = draft.observed;
-    if let Some(new) = draft.instances.all.values().find(|instance| awaits_machine(observed, instance)) {
+    if let Some(new) = draft.instances.all.values().find(|instance| instance.awaits_machine) {
         return limited("NoMachine", format!("no machine has room for {}: add one to its zone", new.name));
     }
 

@@ -28,7 +28,7 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
     let cached = if world.objects.is_cached { old.clone() } else { world.observe() };
     if world.let_in && world.lacks_secret() {
         // The budget of a cluster that scales leaves out empty pods without a machine.
-        let scales = world.spec.groups.iter().any(|group| group.max_nodes.is_some());
+        let scales = world.spec.scales();
         let is_empty = |name: &String| world.claims.get(name).is_some_and(|claim| !claim.is_used());
         let pods =
             world.pods.iter().filter(|(name, pod)| !(scales && pod.machine.is_none() && is_empty(name)));

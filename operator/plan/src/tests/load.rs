@@ -50,10 +50,8 @@ impl World {
 
     /// Asserts that `action` scales only as the manual allows, and records its decision.
     pub fn check_scaling(&mut self, action: &Action) {
-        let group_of =
-            |instance: &str| self.spec.group(group_of("db", instance)).filter(|it| it.max_nodes.is_some());
-        let observed = self.observe();
-        let members = |group: &Group| Instances::of(&observed).members(&group.name).count();
+        let group_of = |instance: &str| self.spec.group(group_of("db", instance)).filter(|it| it.scales());
+        let members = |group: &Group| Instances::of(&self.observe()).members(&group.name).count();
         match action {
             Action::CreateClaim { instance, replaces: None, .. } if !self.claims.contains_key(instance) => {
                 let is_beyond = group_of(instance).is_some_and(|group| members(group) >= self.wanted(group));

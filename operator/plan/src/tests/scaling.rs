@@ -3,7 +3,7 @@
 use super::super::*;
 use super::spec;
 use super::story::{Input, Story, is_quiet, node};
-use operator_resources::{ClusterSpec, Span};
+use operator_resources::{ClusterSpec, FailureMode, Span};
 use serde_json::json;
 
 /// Number of steps in an hour, which is three times the default delay.
@@ -218,6 +218,30 @@ fn pod_without_a_machine_keeps_no_other_work_waiting() {
         story.world.new_box(zone);
     }
     story.until_well();
+}
+
+#[test]
+fn rebuild_for_lack_of_a_machine_obeys_the_failure_policy() {
+    let mut story = Story::settled(scalable(2, 2), 2);
+    story.destroy("db-a-1");
+    story.until("the replacement is pending", |world, _| {
+        world.pods.get("db-a-3").is_some_and(|pod| pod.unschedulable.is_some())
+    });
+    let heals = |seen: &dyn Fn(&mut Observed)| {
+        let mut observed = story.observe();
+        observed.claims.get_mut("db-a-3").unwrap().replaces.as_mut().unwrap().since -= 600_000;
+        seen(&mut observed);
+        plan(&observed).actions.iter().any(|action| matches!(action, Action::Admin(Request::Heal { .. })))
+    };
+
+    assert!(heals(&|_| {}));
+    assert!(!heals(&|it| it.spec.as_mut().unwrap().failure_policy.mode = FailureMode::Manual));
+    let cut_off = |observed: &mut Observed| {
+        node(observed, "db-a-2").unwrap().health = Health::Down;
+        let machines = std::sync::Arc::make_mut(observed.machines.as_mut().unwrap());
+        machines.get_mut(&story.machine("db-a-2")).unwrap().ready = false;
+    };
+    assert!(!heals(&cut_off), "the loss of a zone has its own grace period");
 }
 
 #[test]

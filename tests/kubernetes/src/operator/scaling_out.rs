@@ -101,13 +101,45 @@ fn groups_grow_with_the_series_and_shrink_with_their_maximum() {
         });
         assert!(case.pods().into_keys().eq(SIX));
     });
-    case.assert_counted("count({host=~'.+'})", now_ms(), 7_400);
+    case.assert_counted("count({host=~'.+'} == 1)", now_ms(), 7_400);
 
     case.change(json!({"groups": groups(1), "config": {"limits": {"series_max": 4 * SERIES_MAX}}}));
     case.await_status("three instances", |status| {
         condition(status, "Ready") == "True" && case.pods().len() == 3
     });
-    case.assert_counted("count(last_over_time({host=~'.+'}[1h]))", now_ms(), 7_400);
+    case.assert_counted("count(last_over_time({host=~'.+'}[1h]) == 1)", now_ms(), 7_400);
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn named_explosion_adds_no_instance() {
+    if !inside() {
+        return;
+    }
+    let mut spec = small_spec();
+    spec["groups"] = groups(2);
+    spec["config"]["limits"]["series_max"] = SERIES_MAX.into();
+    let case = Case::ready(Parameters::default(), spec);
+    let is_short = |status: &Value| status["waiting"].to_string().contains("of its series limit");
+
+    // Until the nodes refuse its series, an explosion looks like growth.
+    let requests = |ids: Range<u64>| String::from_iter(ids.map(|id| format!("requests{{id=\"{id}\"}} 1\n")));
+    case.write_once(&requests(0..4_000));
+    case.await_status("the figure", is_short);
+
+    let client = Client::at(&case.service.address());
+    until("the end of the need", HEALED, || {
+        client.send("POST", "/api/v1/import/prometheus", &[], requests(4_000..6_000).as_bytes())?;
+        let share = case.fullest("series");
+        (share > 0.85 && !is_short(&case.status()))
+            .then_some(())
+            .ok_or(format!("{share} in {}", case.status()))
+    });
+
+    case.change(json!({"scaleOutDelay": "0s"}));
+    let generation = case.own_object().metadata.generation;
+    case.await_status("the new delay", |status| status["observedGeneration"].as_i64() == generation);
+    assert!(!is_short(&case.status()) && case.notes("ScalingOut").is_empty(), "{}", case.diagnostics());
 }
 
 #[test]
@@ -145,5 +177,5 @@ fn groups_grow_as_their_disks_fill() {
         }
         case.await_growth(&before, "% of its disk");
     });
-    case.assert_counted("count(history)", time_ms, series);
+    case.assert_counted("count(history == 1)", time_ms, series);
 }
