@@ -45,10 +45,7 @@ impl Chore {
                 ..chore("relieve", Box::new(move |engine, _| relieve(engine, &queries)))
             },
             Chore { is_low_priority: true, ..chore("compact", Box::new(compact)) },
-            Chore {
-                is_low_priority: true,
-                ..chore("catalog", Box::new(|engine, continues| engine.write_catalogs(continues)))
-            },
+            Chore { is_low_priority: true, ..chore("catalog", Box::new(write_catalogs)) },
             chore("scrub", Box::new(move |engine, continues| scrub(engine, period_ms, continues))),
         ]
     }
@@ -81,6 +78,10 @@ fn compact(engine: &Engine, continues: Continues) -> Result<()> {
         tracing::info!(from = done.merged, into = done.written, bytes = done.bytes, "merged blocks");
     }
     Ok(())
+}
+
+fn write_catalogs(engine: &Engine, continues: Continues) -> Result<()> {
+    if engine.postpones_catalogs() { Ok(()) } else { engine.write_catalogs(continues) }
 }
 
 fn scrub(engine: &Engine, period_ms: i64, continues: Continues) -> Result<()> {

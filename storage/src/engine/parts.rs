@@ -65,14 +65,14 @@ pub(super) struct Caches {
 /// The state of each background task. A task holds its lock while it runs. Lock order: compaction ▸ maintenance.
 pub(super) struct Tasks {
     pub(super) compaction: Mutex<()>,
-    pub(super) cataloging: Mutex<()>,
+    pub(super) cataloging: Mutex<super::catalogs::Pace>,
     pub(super) maintenance: Mutex<Maintenance>,
     pub(super) scrub: Mutex<Scrub>,
     /// The progress after the last step of `scrub`, for readers that must not wait for the disk.
     pub(super) scrubbed: Mutex<ScrubProgress>,
 }
 
-/// Counters reported in [`Stats`]. All but `series` and `late_rows` are monotonic.
+/// Counters reported in [`Stats`]. All but `series` are monotonic.
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) series: AtomicU64,
@@ -81,7 +81,7 @@ pub(super) struct Counters {
     pub(super) floats: AtomicU64,
     pub(super) histograms: AtomicU64,
     pub(super) out_of_order: AtomicU64,
-    /// Number of rows since the last cut that arrived later than [`super::blocks::flush::delay_ms`].
+    /// Number of rows that arrived later than [`super::blocks::flush::delay_ms`].
     pub(super) late_rows: AtomicU64,
     /// Size of the series definitions that were written to the WAL.
     pub(super) logged_label_bytes: AtomicU64,

@@ -1,6 +1,7 @@
 //! Benchmark of a node with two hours of samples in memory: its size, its restart after `kill -9`, and its flush.
 
-use super::load::{Load, Report};
+use super::load::{Load, Report, SETTLE};
+use super::server::{Server, System};
 use super::{Bench, Table};
 use anyhow::{Result, ensure};
 use std::slice::from_ref;
@@ -17,7 +18,14 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let mut add = |quantity: &str, figure| table.add(&format!("two hours: {quantity}"), system, figure);
         let mut server = bench.start("head", system)?;
         let load = Load::until_now(SERIES, SCRAPES)?;
-        add("samples/CPU-s", load.write(from_ref(&server), 0..SCRAPES, &[])?);
+        let before_s = server.cpu_s()?;
+        load.write(from_ref(&server), 0..SCRAPES, &[])?;
+        // Catalogs wait for the end of a backfill, and belong to its cost.
+        if system == System::Sarsen {
+            let is_indexed = |server: &Server| Ok(server.metric("sarsen_storage_uncataloged_blocks")? == 0.0);
+            server.wait_until("write its catalogs", 12 * SETTLE, SETTLE / 5, is_indexed)?;
+        }
+        add("samples/CPU-s", (SERIES * SCRAPES) as f64 / (server.cpu_s()? - before_s));
         add("memory, MiB", server.memory_mib()?);
         add("bytes written per sample", server.written_bytes()? / (SERIES * SCRAPES) as f64);
 

@@ -74,6 +74,8 @@ pub(in crate::engine) struct Maintenance {
     log_since: Timestamp,
     /// [`Cut::label_bytes`] of the last completed flush.
     removed_label_bytes: u64,
+    /// Number of late rows before the last cut.
+    earlier_late_rows: u64,
     /// By id, the uptime since which each unreadable block has failed every retry.
     pub unreadable_since_ms: BTreeMap<u128, u64>,
 }
@@ -86,6 +88,7 @@ impl Maintenance {
             flushed: i64::MIN,
             log_since: now,
             removed_label_bytes: 0,
+            earlier_late_rows: 0,
             unreadable_since_ms: BTreeMap::new(),
         }
     }
@@ -287,7 +290,7 @@ impl Engine {
             wal_bytes_max: self.options.wal_bytes_max,
             backfill_bytes_max: self.options.backfill_bytes_max,
             series: self.series_count(),
-            late_rows: self.counters.late_rows.load(Relaxed),
+            late_rows: self.counters.late_rows.load(Relaxed) - maintenance.earlier_late_rows,
             flushed: maintenance.flushed,
             pending: maintenance.pending.map(|cut| cut.before),
             log_since: maintenance.log_since.0,
@@ -304,7 +307,7 @@ impl Engine {
         let segment = self.wal.rotate(&log)?;
         let label_bytes = self.counters.logged_label_bytes.load(Relaxed);
         let generation = maintenance.next_generation();
-        self.counters.late_rows.store(0, Relaxed);
+        maintenance.earlier_late_rows = self.counters.late_rows.load(Relaxed);
         for shard in &self.shards {
             let mut state = shard.state.lock();
             state.generation = generation;

@@ -54,6 +54,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns whether [`Engine::write_catalogs`] should wait for the end of a backfill. Call it at regular intervals.
+    pub fn postpones_catalogs(&self) -> bool {
+        let mut pace = self.tasks.cataloging.lock();
+        pace.postpones(self.counters.late_rows.load(Relaxed), self.series_count(), self.clock.running_ms())
+    }
+
     /// Writes the catalogs that are due. This blocks for a long time, so run it on a dedicated low-priority thread. It
     /// stops when `go_on` returns `false`.
     pub fn write_catalogs(&self, go_on: &mut dyn FnMut() -> bool) -> Result<()> {

@@ -200,7 +200,7 @@ impl<'a> Start<'a> {
 
         let tasks = Tasks {
             compaction: Mutex::new(()),
-            cataloging: Mutex::new(()),
+            cataloging: Mutex::default(),
             maintenance: Mutex::new(flush::Maintenance::new(generation, clock.now())),
             scrubbed: Mutex::new(scrub.progress),
             scrub: Mutex::new(scrub),
