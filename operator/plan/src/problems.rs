@@ -91,6 +91,8 @@ fn machines(observed: &Observed, group: &Group) -> Option<String> {
         return None;
     }
     let (wanted, key, place) = (group.nodes, &topology.key, place(topology));
+    let has_grown = observed.spec.as_ref()?.group(&group.name)?.nodes < wanted;
+    let field = if has_grown { "maxNodes" } else { "nodes" };
     let all = observed.machines.as_ref()?.values();
     let known: BTreeSet<&str> =
         all.filter_map(|machine| machine.labels.get(key)).map(String::as_str).collect();
@@ -101,7 +103,7 @@ fn machines(observed: &Observed, group: &Group) -> Option<String> {
             list(&known)
         ),
         (there, _) => format!(
-            "each node needs its own machine, but {wanted} are wanted and {there} have {place}: add machines, or reduce nodes"
+            "each node needs its own machine, but {wanted} are wanted and {there} have {place}: add machines, or reduce {field}"
         ),
     })
 }

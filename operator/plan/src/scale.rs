@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 
 /// Minimum age of a terminated pod before it is recreated. A pod that terminated early is likely to do so again.
 const AGE_MIN: Span = Span::seconds(10);
+/// Time for which DNS may deny the name of a new pod. CoreDNS caches a miss for 30 s.
+const DNS_MISS_MAX: Span = Span::minutes(1);
 
 /// Returns an unused instance name for `group`. Its serial number is higher than any in the PVCs, the placement
 /// (including removed nodes) and the status.
@@ -37,7 +39,13 @@ pub fn grow(draft: &mut Draft) {
     }
     let spec = draft.spec;
     for group in &spec.groups {
-        let there = draft.instances.members(&group.name).count();
+        // The replacement of an instance that is leaving becomes a member once that has left.
+        let succeeds_leaver = |(new, old): &(&Instance, &str)| {
+            let is_leaving = draft.instances.get(old).is_some_and(|old| matches!(old.role, Role::Leaving(_)));
+            new.group == group.name && new.role == Role::Replacement && is_leaving
+        };
+        let there = draft.instances.members(&group.name).count()
+            + draft.instances.replacements().filter(succeeds_leaver).count();
         // An instance created just before may not be visible yet, but its name is reserved. At worst, one extra
         // instance is created and later removed.
         for _ in there..group.nodes as usize {
@@ -151,11 +159,26 @@ pub fn add(draft: &mut Draft) {
         let request = match (node.state, job) {
             (NodeState::Draining, Some(job)) if stays => Request::Cancel { job: job.id },
             (NodeState::Draining, None) if stays => Request::Add { node: id.into() },
-            (NodeState::Standby, _) if !is_replaced => Request::Add { node: id.into() },
+            (NodeState::Standby, _) if !is_replaced && is_known_to_all(draft, &instance) => {
+                Request::Add { node: id.into() }
+            }
             _ => continue,
         };
         draft.act(Action::Admin(request));
     }
+}
+
+/// Returns whether all nodes reach a new one, or have had the time to. Pods that start together cannot call each other
+/// while DNS caches a miss, and the writes through one would fail once the others hold two replicas of a shard.
+fn is_known_to_all(draft: &mut Draft, new: &Instance) -> bool {
+    let has_data = draft.observed.database.as_ref().is_some_and(|database| database.has_data);
+    let is_missed = new.node.and_then(|(_, node)| node.seen_by).is_some_and(|(by, of)| by < of.max(1));
+    let started = new.pod.and_then(|pod| pod.started).filter(|_| has_data && is_missed);
+    if started.is_none_or(|started| draft.has_elapsed(started, DNS_MISS_MAX)) {
+        return true;
+    }
+    draft.defer(new.name, Reason::Starting, format!("{} gets shards once all nodes can reach it", new.name));
+    false
 }
 
 /// Sets each pod's readiness gate to whether the instance has its replicas. A member that is already serving stays

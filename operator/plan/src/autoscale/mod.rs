@@ -163,7 +163,7 @@ fn delay(spec: &ClusterSpec) -> Span {
 }
 
 fn describe(Scaled { nodes, why }: &Scaled) -> String {
-    format!("scaled out to {nodes} instances in a group, because {why}")
+    format!("the size of a group was set to {nodes}, because {why}")
 }
 
 /// Copies the recorded number to every PVC, so that it outlives each of them. Lowers it to the highest `maxNodes`, or
@@ -173,7 +173,7 @@ fn keep_record(draft: &mut Draft) {
     let wanted =
         recorded(draft.observed).zip(ceiling).map(|(scaled, ceiling)| match scaled.nodes <= ceiling {
             true => scaled.clone(),
-            false => Scaled { nodes: ceiling, why: "maxNodes was lowered to that".into() },
+            false => Scaled { nodes: ceiling, why: "maxNodes was lowered".into() },
         });
     for instance in draft.select(|it| it.claim.is_some_and(|claim| claim.stays() && claim.scaled != wanted)) {
         draft.note(&instance, Note::Scale(wanted.clone()));
@@ -210,7 +210,13 @@ pub fn summary(draft: &Draft) -> Option<Summary> {
 
     let limited = |reason, message| Some(Summary { is_limited: true, reason, message });
     let observed = draft.observed;
-    if let Some(new) = draft.instances.all.values().find(|instance| instance.awaits_machine) {
+    // A higher maximum would not help a replacement either.
+    let is_stranded = |instance: &&Instance| {
+        instance.awaits_machine
+            || instance.role == Role::Replacement
+                && instance.pod.is_some_and(|pod| pod.unschedulable.is_some())
+    };
+    if let Some(new) = draft.instances.all.values().find(is_stranded) {
         return limited("NoMachine", format!("no machine has room for {}: add one to its zone", new.name));
     }
 
@@ -234,6 +240,10 @@ pub fn summary(draft: &Draft) -> Option<Summary> {
     }
 
     let (reason, message) = match recorded(observed) {
+        _ if observed.database.as_ref().is_some_and(|database| database.has_explosion) => (
+            "Explosion",
+            "no instance is added for the series of an exploding metric; `sarsen status` names it".into(),
+        ),
         Some(scaled) => ("ScaledOut", describe(scaled)),
         None => ("None", "no instance was added".into()),
     };

@@ -62,7 +62,9 @@ impl Need {
                 percent(share),
                 percent(projected)
             ),
-            Need::Replicas { count } => format!("the nodes have no room for {count} of the missing copies"),
+            Need::Replicas { count } => {
+                format!("the nodes have no room for {count} of the copies that must be rebuilt or moved")
+            }
         }
     }
 }

@@ -115,6 +115,7 @@ fn spikes_and_explosions_add_nothing() {
 
     (story.world.load.series, story.world.load.is_explosion) = (0.95, true);
     story.steps(HOUR);
+    assert!(limit(&story).starts_with("False Explosion"), "{}", limit(&story));
     story.world.load.is_explosion = false;
     story.steps(48);
     assert_eq!(sizes(&story), [1, 1, 1]);
@@ -227,6 +228,7 @@ fn rebuild_for_lack_of_a_machine_obeys_the_failure_policy() {
     story.until("the replacement is pending", |world, _| {
         world.pods.get("db-a-3").is_some_and(|pod| pod.unschedulable.is_some())
     });
+    story.world.status = plan(&story.observe()).status;
     let heals = |seen: &dyn Fn(&mut Observed)| {
         let mut observed = story.observe();
         observed.claims.get_mut("db-a-3").unwrap().replaces.as_mut().unwrap().since -= 600_000;
@@ -234,6 +236,7 @@ fn rebuild_for_lack_of_a_machine_obeys_the_failure_policy() {
         plan(&observed).actions.iter().any(|action| matches!(action, Action::Admin(Request::Heal { .. })))
     };
 
+    assert!(limit(&story).starts_with("True NoMachine"), "{}", limit(&story));
     assert!(heals(&|_| {}));
     assert!(!heals(&|it| it.spec.as_mut().unwrap().failure_policy.mode = FailureMode::Manual));
     let cut_off = |observed: &mut Observed| {
@@ -242,6 +245,18 @@ fn rebuild_for_lack_of_a_machine_obeys_the_failure_policy() {
         machines.get_mut(&story.machine("db-a-2")).unwrap().ready = false;
     };
     assert!(!heals(&cut_off), "the loss of a zone has its own grace period");
+}
+
+#[test]
+fn replacement_of_an_abandoned_instance_takes_its_place_in_the_group() {
+    let mut story = Story::settled(scalable(1, 1), 2);
+    story.destroy("db-a-1");
+    story.until("the replacement", |world, _| world.claims.contains_key("db-a-2"));
+
+    let mut observed = story.observe();
+    observed.claims.get_mut("db-a-1").unwrap().leaving = Some(Leaving::Abandoned);
+    let actions = plan(&observed).actions;
+    assert!(!actions.iter().any(|action| matches!(action, Action::CreateClaim { .. })), "{actions:?}");
 }
 
 #[test]

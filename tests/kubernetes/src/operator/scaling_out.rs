@@ -13,13 +13,15 @@ fn groups(max_nodes: u32) -> Value {
     json!(["a", "b", "c"].map(scalable))
 }
 
+/// Writes `text` once. Any refusal fails the test.
+fn write_once(client: &Client, text: &str) {
+    let answer = client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes()).expect("an answer");
+    assert_eq!(answer.status, 204, "{}", answer.body);
+}
+
 impl Case {
-    /// Writes `text` once. Any refusal fails the test.
     fn write_once(&self, text: &str) {
-        let client = Client::at(&self.service.address());
-        let answer =
-            client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes()).expect("an answer");
-        assert_eq!(answer.status, 204, "{}", answer.body);
+        write_once(&Client::at(&self.service.address()), text);
     }
 
     /// Writes the ten metrics of each of these hosts.
@@ -51,6 +53,13 @@ impl Case {
 
     /// Waits for the six instances, and asserts that the operator has explained them and left the spec alone.
     fn await_growth(&self, before: &DynamicObject, figure: &str) {
+        // The writers of the load repeat a refused request.
+        let text = String::from_iter((0..100).map(|number| format!("probe{{number=\"{number}\"}} 1\n")));
+        until("six ready pods", HEALED, || {
+            let clients = self.clients();
+            clients.iter().for_each(|client| write_once(client, &text));
+            (clients.len() == SIX.len()).then_some(()).ok_or(format!("{} are ready", clients.len()))
+        });
         self.report("three instances become six under load", self.await_instances(&SIX));
         let notes = self.notes("ScalingOut");
         assert!(notes.len() == 1 && notes[0].contains(figure), "{notes:?}");
@@ -71,7 +80,8 @@ fn groups_grow_with_the_series_and_shrink_with_their_maximum() {
     }
     let mut spec = small_spec();
     spec["config"]["limits"]["series_max"] = SERIES_MAX.into();
-    let case = Case::ready(Parameters::default(), spec);
+    // New pods cannot find each other until a cached miss has expired.
+    let case = Case::ready(Parameters { dns_ttl: Duration::from_secs(20), ..Parameters::default() }, spec);
     let pods = case.uids();
     case.change(json!({"groups": groups(2), "scaleOutDelay": "10s"}));
     let before = case.own_object();
