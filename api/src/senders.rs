@@ -85,6 +85,8 @@ pub struct Client {
     pub agent: Option<String>,
     /// The uid of the Grafana dashboard that sent a query.
     pub dashboard: Option<String>,
+    /// Whether this kind of sender repeats the refused request without end, so that its later samples wait.
+    pub blocked: bool,
 }
 
 impl fmt::Display for Client {
@@ -94,10 +96,14 @@ impl fmt::Display for Client {
             write!(f, "{origin} via ")?;
         }
         f.write_str(&self.address)?;
-        match &self.user {
-            Some(user) => write!(f, " as `{user}`"),
-            None => Ok(()),
+        if let Some(user) = &self.user {
+            write!(f, " as `{user}`")?;
         }
+        f.write_str(if self.blocked {
+            " (blocked: it repeats the request, and its later samples wait)"
+        } else {
+            ""
+        })
     }
 }
 

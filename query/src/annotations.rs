@@ -39,8 +39,8 @@ pub enum Note {
     Mixed,
     /// An aggregation group mixed floats and histograms, so there is no result.
     MixedGroup,
-    /// The histograms in a range that also contains floats were ignored.
-    HistogramsIgnored,
+    /// The histograms in a range that also contains floats were ignored. The info points to the range, or to `span`.
+    HistogramsIgnored { span: Option<Span> },
     /// A start timestamp is earlier than the timestamp of the previous sample.
     StartsOverlap,
     /// Histograms with exponential and custom buckets were mixed, so there is no result.
@@ -193,9 +193,9 @@ impl Annotations {
                 Note::MixedGroup => {
                     self.warn(span, "encountered a mix of histograms and floats for aggregation");
                 }
-                Note::HistogramsIgnored => {
+                Note::HistogramsIgnored { span: own } => {
                     let text = "ignored histograms in a range containing both floats and histograms";
-                    self.info(span, format!("{text} for metric name {metric:?}"));
+                    self.info(own.unwrap_or(span), format!("{text} for metric name {metric:?}"));
                 }
                 Note::StartsOverlap => {
                     let text =

@@ -281,6 +281,8 @@ pub struct Aggregate {
     pub grouping: Vec<String>,
     /// True for `without`, false for `by`.
     pub without: bool,
+    /// The position of the whole aggregation.
+    pub span: Span,
 }
 
 #[derive(Clone, Debug)]

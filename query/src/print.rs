@@ -233,11 +233,15 @@ impl Display for Operator<'_> {
             if !grouped.is_empty() {
                 write!(f, "{grouped}{}", Names(&matching.include))?;
             }
-            if let Some(value) = matching.fill_left {
-                write!(f, " fill_left({})", Number(value, Notation::Decimal))?;
-            }
-            if let Some(value) = matching.fill_right {
-                write!(f, " fill_right({})", Number(value, Notation::Decimal))?;
+            let fills: &[_] =
+                match matching.fill_left.map(f64::to_bits) == matching.fill_right.map(f64::to_bits) {
+                    true => &[("fill", matching.fill_left)],
+                    false => &[("fill_left", matching.fill_left), ("fill_right", matching.fill_right)],
+                };
+            for (word, value) in fills {
+                if let Some(value) = value {
+                    write!(f, " {word}({})", Number(*value, Notation::Decimal))?;
+                }
             }
         }
         Ok(())

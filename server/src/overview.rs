@@ -77,6 +77,8 @@ impl Overview {
     /// Returns the text of the condition `writes_refused`, if it applies.
     pub fn condition(&self) -> Option<String> {
         let worst = self.refused().into_iter().find(refusals::drops_requests)?;
-        Some(format!("writes are refused, and their samples are lost: {worst}"))
+        let is_blocked = worst.senders.iter().any(|sender| sender.blocked);
+        let effect = if is_blocked { "a sender is blocked" } else { "their samples are lost" };
+        Some(format!("writes are refused, and {effect}: {worst}"))
     }
 }

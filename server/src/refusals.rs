@@ -29,6 +29,8 @@ const LASTING_REQUESTS: u64 = 5;
 const LASTING_S: u64 = 20;
 /// Minimum time without a refusal after which they have ended.
 const ENDED_S: u64 = 60;
+/// Maximum time between two attempts of a blocked sender. vmagent waits for a minute, and a tenth more at random.
+const RETRY_MAX: Duration = Duration::from_secs(70);
 
 /// One refused request.
 pub struct Refused<'a> {
@@ -54,12 +56,17 @@ struct Entry {
     id: Option<NamespaceId>,
     first: Instant,
     last: Instant,
+    /// Time of the last request of a blocked sender.
+    last_blocked: Instant,
     refusal: Refusal,
 }
 
 impl Entry {
     fn report(&self) -> Refusal {
+        let still_repeats = self.last_blocked.elapsed() <= RETRY_MAX;
+        let current = |sender: &Client| Client { blocked: sender.blocked && still_repeats, ..sender.clone() };
         Refusal {
+            senders: self.refusal.senders.iter().map(current).collect(),
             first_seconds_ago: self.first.elapsed().as_secs(),
             last_seconds_ago: self.last.elapsed().as_secs(),
             ..self.refusal.clone()
@@ -98,6 +105,7 @@ impl Refusals {
             id: None,
             first: now,
             last: now,
+            last_blocked: now,
             refusal: Refusal::default(),
         });
         if entry.refusal.requests == 0 {
@@ -105,6 +113,9 @@ impl Refusals {
         }
         entry.id = id;
         entry.last = now;
+        if refusal.senders[0].blocked {
+            entry.last_blocked = now;
+        }
         add(&mut entry.refusal, refusal);
     }
 
@@ -163,7 +174,8 @@ fn add(all: &mut Refusal, later: Refusal) {
     all.requests += earlier.requests;
     all.first_seconds_ago = all.first_seconds_ago.max(earlier.first_seconds_ago);
     for sender in earlier.senders {
-        if all.senders.len() < SENDERS_MAX && !all.senders.contains(&sender) {
+        let is_same = |known: &Client| *known == Client { blocked: known.blocked, ..sender.clone() };
+        if all.senders.len() < SENDERS_MAX && !all.senders.iter().any(is_same) {
             all.senders.push(sender);
         }
     }
@@ -245,6 +257,26 @@ mod tests {
             lasting.push(combine(refusals.list())[0].lasting);
         }
         assert_eq!(lasting, [false, false, false, false, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sender_is_blocked_only_while_it_repeats() {
+        let refusals = Refusals::default();
+        let mut marks = Vec::new();
+        for (address, blocked) in [("mended", true), ("other", false), ("other", false)] {
+            let sender = Client { address: address.into(), blocked, ..Client::default() };
+            refusals.record(Refused {
+                cause: Cause::Limit,
+                namespace: None,
+                id: None,
+                sender,
+                route: "",
+                error: "",
+            });
+            marks.push(combine(refusals.list())[0].senders.iter().any(|sender| sender.blocked));
+            tokio::time::advance(Duration::from_secs(40)).await;
+        }
+        assert_eq!(marks, [true, true, false]);
     }
 
     #[test]

@@ -183,9 +183,11 @@ impl Evaluator<'_> {
         Ok(parts)
     }
 
+    /// Adds the info about histograms that an aggregation cannot use, at the position that Prometheus gives it.
     pub fn ignored_histograms(&self, aggregate: &Aggregate) {
         let text = format!("ignored histogram in {} aggregation", aggregate.op.name());
-        self.annotations.lock().info(aggregate.expr.span, text);
+        let is_top = matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk);
+        self.annotations.lock().info(if is_top { aggregate.span } else { aggregate.expr.span }, text);
     }
 
     /// Evaluates the aggregation's parameter at all steps.

@@ -108,7 +108,7 @@ impl<'a> Window<'a> {
     /// Adds [`Note::HistogramsIgnored`] if the window has both floats and histograms. For float-only functions.
     pub fn ignore_histograms(&self, notes: &mut Notes) {
         if !self.floats.is_empty() && !self.histograms.is_empty() {
-            notes.add(Note::HistogramsIgnored);
+            notes.add(Note::HistogramsIgnored { span: None });
         }
     }
 }
@@ -183,7 +183,9 @@ pub fn quantile(args: &Arguments) -> Prepared {
             return None;
         }
         check_quantile(quantile[window.step], span, notes);
-        window.ignore_histograms(notes);
+        if !window.histograms.is_empty() {
+            notes.add(Note::HistogramsIgnored { span: Some(span) });
+        }
         float(math::quantile(quantile[window.step], &mut window.values().to_vec()))
     })
 }

@@ -456,8 +456,8 @@ impl<'a> Parser<'a> {
         }
         let expr = args.pop().expect("counted above");
         let (without, grouping) = grouping.unwrap_or_default();
-        let aggregate = Aggregate { op, expr, param: args.pop(), grouping, without };
         let span = Span { start, end: self.end() };
+        let aggregate = Aggregate { op, expr, param: args.pop(), grouping, without, span };
         self.above(Expr { kind: Kind::Aggregate(Box::new(aggregate)), span }, height)
     }
 

@@ -143,7 +143,10 @@ impl Attempt {
                 cause,
                 namespace,
                 id: find(app, namespace),
-                sender: describe_client(app, &self.caller, &self.headers),
+                sender: api::Client {
+                    blocked: self.is_repeated(response.status()),
+                    ..describe_client(app, &self.caller, &self.headers)
+                },
                 // Parameters may have secrets.
                 route: self.uri.path(),
                 error,
@@ -151,11 +154,29 @@ impl Attempt {
         }
     }
 
+    fn is_protobuf(&self) -> bool {
+        let kind = super::write::text(&self.headers, header::CONTENT_TYPE);
+        kind.is_some_and(|kind| kind.starts_with("application/x-protobuf"))
+    }
+
+    /// Returns whether the sender is known to repeat the request without end after this refusal.
+    fn is_repeated(&self, status: StatusCode) -> bool {
+        let agent = super::write::text(&self.headers, header::USER_AGENT).unwrap_or_default();
+        let is_repeated = match agent.split(['/', ' ']).next() {
+            Some("vmagent") => !matches!(status.as_u16(), 400 | 409 | 415),
+            Some("Telegraf") if self.uri.path().ends_with("/api/v2/write") => {
+                matches!(status.as_u16(), 401 | 403 | 429)
+            }
+            // Its output `http` repeats after every status.
+            Some("Telegraf") => self.is_protobuf() && !self.uri.path().ends_with("/v1/metrics"),
+            _ => false,
+        };
+        is_repeated && status.is_client_error()
+    }
+
     /// Returns whether a request that has reached no write route is that of a sender.
     fn resembles_write(&self, status: StatusCode) -> bool {
         let path = self.uri.path().trim_end_matches('/');
-        let is_protobuf = super::write::text(&self.headers, header::CONTENT_TYPE)
-            .is_some_and(|kind| kind.starts_with("application/x-protobuf"));
         let is_other_signal = ["/read", "/traces", "/logs"].iter().any(|end| path.ends_with(end));
         let last = path.rsplit('/').next().unwrap_or_default();
         let is_near = |word: &str| last.len() <= word.len() + 1 && strsim::osa_distance(last, word) <= 1;
@@ -163,7 +184,7 @@ impl Attempt {
             status == StatusCode::NOT_FOUND && ["write", "push", "metrics"].into_iter().any(is_near);
         self.headers.contains_key(WRITE_VERSION)
             || is_mistyped
-            || is_protobuf && !is_other_signal
+            || self.is_protobuf() && !is_other_signal
             || ["/write", "/push", "/v1/metrics"].iter().any(|end| path.ends_with(end))
             || ["/metrics/job", "/v1/import"].iter().any(|part| path.contains(part))
     }
@@ -193,5 +214,6 @@ pub(super) fn describe_client(app: &App, caller: &Caller, headers: &HeaderMap) -
         user: app.security.web().known_name(caller, authorization),
         agent: text("user-agent"),
         dashboard: text("x-dashboard-uid"),
+        blocked: false,
     }
 }

@@ -172,14 +172,20 @@ fn respond(
     {
         round(&mut answer.value, digits);
     }
+    // As in Prometheus, an empty `stats` parameter is ignored.
+    let wanted_stats = params.get("stats").filter(|stats| !stats.is_empty());
+    if let Some(value) = wanted_stats.filter(|stats| !["true", "all"].contains(stats)) {
+        answer.warnings.push(format!(
+            "the value `{value:.64}` of the parameter `stats` is deprecated; use `true` or `all`"
+        ));
+    }
     // Dashboards do not show the header.
     answer.warnings.extend(Warning::of(&context.request.extensions).text());
     let notes =
         Notes { warnings: std::mem::take(&mut answer.warnings), infos: std::mem::take(&mut answer.infos) };
     let bytes_max = context.app.config.limits.query_response_bytes_max.0;
     let mut fields = Json::default();
-    // As in Prometheus, an empty `stats` parameter is ignored.
-    if params.get("stats").is_some_and(|stats| !stats.is_empty()) {
+    if wanted_stats.is_some() {
         stats(&mut fields, context.reader.queued.as_secs_f64(), seconds, &answer);
     }
     if let Some(part) = &answer.explained {
@@ -244,11 +250,13 @@ fn stats(json: &mut Json, queued: f64, evaluated: f64, answer: &Answer) {
     json.raw(&format!(
         ",\"stats\":{{\"timings\":{{\"evalTotalTime\":{evaluated},\"resultSortTime\":0,\"queryPreparationTime\":0,\
          \"innerEvalTime\":{evaluated},\"execQueueTime\":{queued},\"execTotalTime\":{}}},\
-         \"samples\":{{\"totalQueryableSamples\":{samples_read},\"peakSamples\":{samples_peak}",
+         \"samples\":{{\"totalQueryableSamples\":{samples_read},\"samplesRead\":{samples_read},\
+         \"peakSamples\":{samples_peak}",
         queued + evaluated
     ));
-    if !by_step.is_empty() {
-        json.raw(",\"totalQueryableSamplesPerStep\":").list(by_step, |json, (time, samples)| {
+    for name in ["totalQueryableSamplesPerStep", "samplesReadPerStep"].iter().filter(|_| !by_step.is_empty())
+    {
+        json.raw(&format!(",\"{name}\":")).list(by_step, |json, (time, samples)| {
             json.raw(&format!("[{},{samples}]", *time as f64 / 1000.0));
         });
     }

@@ -128,7 +128,7 @@ impl Failure {
     }
 
     /// Responds for a protocol with an error format of its own, which `format` creates. A request that is too large in
-    /// any way gets 413, on which Telegraf splits it. OTLP senders drop it.
+    /// any way gets 413, on which Telegraf's output `influxdb_v2` splits it. OTLP senders drop it.
     pub fn respond_with(self, format: impl FnOnce(&Reply) -> Response) -> Response {
         let is_too_large = matches!(&self, Failure::Refused(Refusal { status: 400, limit: Some(_), .. }));
         let (mut reply, rejected) = self.into_reply(None);

@@ -71,6 +71,37 @@ fn each_layer_names_the_cause_the_sender_and_the_fix() {
 }
 
 #[test]
+fn sender_that_repeats_a_refused_request_is_named_as_blocked() {
+    let (node, _file) = start();
+    let large = "x".repeat(2_000);
+    let cases = [
+        ("vmagent", "root", "/api/v1/write", &*large, true),
+        ("vmagent", "root", "/api/v1/write", "not snappy", false),
+        ("Prometheus/3.14.0", "root", "/api/v1/write", &large, false),
+        ("Telegraf/1.36 Go/1.25", "root", "/api/v1/write", "not snappy", true),
+        ("Telegraf/1.36 Go/1.25", "wrong", "/api/v2/write", "m v=1", true),
+        ("Telegraf/1.36 Go/1.25", "wrong", "/write", "m v=1", false),
+    ];
+    for (agent, user, route, body, is_blocked) in cases {
+        let kind = if route == "/api/v1/write" { "application/x-protobuf" } else { "text/plain" };
+        let token = format!("Bearer secret-{user}");
+        node.post(
+            route,
+            &[("Authorization", &token), ("User-Agent", agent), ("Content-Type", kind)],
+            body.as_bytes(),
+        );
+
+        let is_named = |one: &Value| {
+            one["route"] == route
+                && one["senders"][0]["agent"] == agent
+                && one["senders"][0]["blocked"] == is_blocked
+        };
+        let all = refused(&node, "root");
+        assert!(all.iter().any(is_named), "{agent} at {route} is not in {all:#?}");
+    }
+}
+
+#[test]
 fn requests_without_samples_are_not_recorded() {
     let (node, _file) = start();
     for target in ["/api/v1/query?query=(", "/login.php", "/api/v1/admin/purge", "/query?q=SELECT"] {

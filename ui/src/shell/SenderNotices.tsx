@@ -12,6 +12,7 @@ const REFUSALS_MAX = 2;
 const SILENCES_MAX = 3;
 
 function titleOf(refusal: Refusal) {
+  if (refusal.senders.some(({ blocked }) => blocked)) return `A sender is blocked: ${causeOf(refusal)}.`;
   if (refusal.cause === "handshake") return "TLS handshakes are failing.";
   if (refusal.cause === "samples") return "Some samples are rejected.";
   return `Writes are refused, and their samples are lost: ${causeOf(refusal)}.`;

@@ -162,8 +162,14 @@ impl RollupPlan {
         let is_per_series = self.replacements.get(&expr.span).is_some_and(|one| one.is_per_series);
         match neutral_op(expr).filter(|_| is_per_series) {
             Some(op) => {
-                let aggregate =
-                    Aggregate { op, expr: expr.clone(), param: None, grouping: Vec::new(), without: true };
+                let aggregate = Aggregate {
+                    op,
+                    expr: expr.clone(),
+                    param: None,
+                    grouping: Vec::new(),
+                    without: true,
+                    span: expr.span,
+                };
                 expr.kind = Kind::Aggregate(Box::new(aggregate));
             }
             None => expr.children_mut().into_iter().for_each(|child| self.wrap(child)),
