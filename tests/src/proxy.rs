@@ -119,7 +119,7 @@ pub fn tamper(server: &Client, edit: impl Fn(&str, &mut Vec<u8>) -> u64 + Send +
 }
 
 /// Reads an HTTP head. Returns its lines without the final empty line, and the content length.
-fn read_head(from: &mut impl BufRead) -> io::Result<Option<(Vec<String>, usize)>> {
+pub fn read_head(from: &mut impl BufRead) -> io::Result<Option<(Vec<String>, usize)>> {
     let (mut lines, mut length) = (Vec::new(), 0);
     loop {
         let mut line = String::new();

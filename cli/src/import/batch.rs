@@ -1,4 +1,4 @@
-//! Samples in memory, which are copied and compared together.
+//! Samples from files, which are copied and compared together.
 
 use super::prompb::{Histogram, Matcher, Sample, TimeSeries};
 use super::server::Failure;
@@ -24,8 +24,9 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub fn push(&mut self, series: TimeSeries) {
+    pub fn push(&mut self, mut series: TimeSeries) {
         let Some(own) = series.range() else { return };
+        series.forget_resets();
         widen(&mut self.range, own);
         // An encoded bucket takes at least one byte.
         let histograms = series.histograms.iter().map(|one| size_of::<Histogram>() + 8 * one.encoded_len());

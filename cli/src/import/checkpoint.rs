@@ -7,7 +7,7 @@ use super::{Options, progress};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, fmt, fs};
 
@@ -23,7 +23,7 @@ pub struct State {
     pub counts: Counts,
 }
 
-/// The path of the file, or `None` in a dry run.
+/// The path of the file, or `None` if none is kept.
 pub struct Checkpoint(Option<PathBuf>);
 
 impl Checkpoint {
@@ -33,13 +33,25 @@ impl Checkpoint {
         let from_config = from_config.as_ref().and_then(|path| std::path::absolute(path).ok());
         let mut hasher = DefaultHasher::new();
         (from, from_config, from_header, selector, &between.start, &between.end, labels).hash(&mut hasher);
-        (&options.remote.url, &options.namespace.namespace, options.no_compare).hash(&mut hasher);
+        (&options.remote.url, &options.namespace.namespace, options.no_compare, &options.replica_labels)
+            .hash(&mut hasher);
         Hash::hash_slice(&options.headers, &mut hasher);
         let dir = env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let dir = dir.unwrap_or_else(|| env::home_dir().unwrap_or_default().join(".local/state"));
-        Checkpoint(
-            (!options.dry_run).then(|| dir.join(format!("sarsen/import-{:016x}.json", hasher.finish()))),
-        )
+        let path = dir.join(format!("sarsen/import-{:016x}.json", hasher.finish()));
+        if options.dry_run {
+            return Checkpoint(None);
+        }
+
+        // The home folder of the user `prometheus` is often its data folder.
+        if is_inside(&path, Path::new(from.strip_prefix("file://").unwrap_or(from))) {
+            progress::note(format_args!(
+                "note: an interrupted import will start over, because {} is inside the source; set XDG_STATE_HOME to another folder",
+                dir.display()
+            ));
+            return Checkpoint(None);
+        }
+        Checkpoint(Some(path))
     }
 
     pub fn load<T: DeserializeOwned>(&self) -> Option<T> {
@@ -73,6 +85,14 @@ impl Checkpoint {
             let _ = fs::remove_file(path);
         }
     }
+}
+
+/// Returns whether a file at `path`, whose folders need not exist, would be below `folder`.
+fn is_inside(path: &Path, folder: &Path) -> bool {
+    let existing = std::path::absolute(path)
+        .ok()
+        .and_then(|path| path.ancestors().find_map(|one| one.canonicalize().ok()));
+    existing.zip(folder.canonicalize().ok()).is_some_and(|(existing, folder)| existing.starts_with(folder))
 }
 
 impl fmt::Display for Checkpoint {

@@ -4,16 +4,16 @@ use super::Options;
 use super::batch::Batch;
 use super::part::Part;
 use super::progress::{self, Progress};
-use super::prompb::{Label, Matcher, STALE_NAN, series_name};
+use super::prompb::{Label, Matcher, STALE_NAN, TimeSeries, series_name};
 use super::server::{Backoff, Failure, Kind};
 use super::source::{Consumer, History, Source};
 use super::target::Target;
-use super::values::{Seams, digest, hash, is_close, points};
+use super::values::{Peaks, Seams, digest, hash, points};
 use anyhow::{Context, Result};
 use common::time::print_rfc3339;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::{AddAssign, Range};
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ const SCRAPE_MS_MAX: i64 = 5 * 60_000;
 const RARE_BEFORE_MS: i64 = 1_420_070_400_000;
 
 /// Maximum number of series in one read, whose digests take 70 MB.
-const SERIES_MAX: usize = 3_500_000;
+pub const SERIES_MAX: usize = 3_500_000;
 
 /// Consecutive temporary failures before a read is split. Servers also report their limits as timeouts and cut streams.
 const FAILURES_BEFORE_SPLIT: u32 = 3;
@@ -38,6 +38,12 @@ const FAILURES_BEFORE_SPLIT: u32 = 3;
 /// Time within which VictoriaMetrics exports the samples that it has acknowledged, and the interval between attempts.
 const VISIBILITY_DELAY: Duration = Duration::from_secs(30);
 const VISIBILITY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The end of the name under which a classic histogram has its sum.
+const SUM_SUFFIX: &str = "_sum";
+
+/// Values by the hash of their labels, and their time.
+type Values = BTreeMap<(u64, i64), f64>;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
@@ -64,6 +70,9 @@ pub struct Copier<'a> {
     target_selector: Vec<Matcher>,
     parts: Vec<Part>,
     seams: Seams,
+    peaks: Peaks,
+    /// Whether the target has failed to show histograms in time, so that waiting for them is useless.
+    drops_histograms: bool,
     has_shown_missing: bool,
     has_shown_merge: Cell<bool>,
     /// For the series of the current period, the hash of the labels in the source, by the hash of those in the target.
@@ -81,6 +90,8 @@ impl<'a> Copier<'a> {
             selector,
             parts: vec![Part::whole(WINDOW_MS)],
             seams: Seams::default(),
+            peaks: Peaks::default(),
+            drops_histograms: false,
             has_shown_missing: false,
             has_shown_merge: Cell::new(false),
             origins: RefCell::default(),
@@ -122,7 +133,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns the start of the first window in `range` that may have samples, or the end of the range.
-    pub fn skip_gap(&self, source: &Source, range: Range<i64>) -> i64 {
+    pub fn skip_gap(&self, source: &dyn History, range: Range<i64>) -> i64 {
         first_window(range, |range| source.may_have(&self.selector, range))
     }
 
@@ -206,6 +217,7 @@ impl<'a> Copier<'a> {
         let mut nans = 0;
         // The digest of the source's samples minus that of the target's, by the hash of their labels.
         let mut balances = HashMap::<u64, u64>::new();
+        let is_export = self.target.reader.is_export();
         self.read_source(source, &selector, range.clone(), &mut |series| {
             self.target.admit(&series)?;
             let points = points(&series);
@@ -223,8 +235,12 @@ impl<'a> Copier<'a> {
                         Kind::Refused.because(format_args!("a read has more than {SERIES_MAX} series"))
                     );
                 }
-                let balance = balances.entry(hash(&series.labels)).or_default();
+                let key = hash(&series.labels);
+                let balance = balances.entry(key).or_default();
                 *balance = balance.wrapping_add(digest(&points));
+                if is_export {
+                    self.peaks.learn(key, &points);
+                }
             }
             if self.writes {
                 self.target.write(&series, &mut request)?;
@@ -249,11 +265,22 @@ impl<'a> Copier<'a> {
         let written = Instant::now();
         let (missing, example) = loop {
             let differs = |key| balances.contains_key(&key);
+            let stored = self.read_target(&target_selector, range.clone(), "", differs)?;
+            // VictoriaMetrics stores a native histogram as a classic one.
+            let sums = match is_export && counts.histograms > 0 {
+                true => self.read_target(&of_sums(&target_selector), range.clone(), SUM_SUFFIX, differs)?,
+                false => Values::new(),
+            };
             let (missing, example) =
-                self.count_missing(source, [&selector, &target_selector], range.clone(), differs)?;
-            // An export never has histograms or NaN.
-            let may_appear = self.target.reader.is_export() && missing > counts.histograms + nans;
-            if !may_appear || written.elapsed() > VISIBILITY_DELAY {
+                self.count_missing(source, &selector, range.clone(), differs, [&stored, &sums])?;
+
+            // An export never has NaN.
+            let dropped = nans + if self.drops_histograms { counts.histograms } else { 0 };
+            if !is_export || missing <= dropped {
+                break (missing, example);
+            }
+            if written.elapsed() > VISIBILITY_DELAY {
+                self.drops_histograms |= counts.histograms > 0 && sums.is_empty();
                 break (missing, example);
             }
             std::thread::park_timeout(VISIBILITY_INTERVAL);
@@ -290,20 +317,22 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Reads the series that differ again, and counts the samples that the target lacks or has with another value. Also
-    /// describes the first.
-    fn count_missing(
+    /// Returns the target's values of the series that differ. Their names are those in the source and `suffix`.
+    fn read_target(
         &self,
-        source: &dyn History,
-        [selector, target_selector]: [&[Matcher]; 2],
+        selector: &[Matcher],
         range: Range<i64>,
+        suffix: &str,
         differs: impl Fn(u64) -> bool,
-    ) -> Result<(u64, Option<String>), Failure> {
-        let mut stored = HashMap::new();
-        self.target.reader.read(target_selector, range.clone(), &mut |series| {
+    ) -> Result<Values, Failure> {
+        let mut stored = Values::new();
+        self.target.reader.read(selector, range, &mut |mut series| {
+            if let Some(name) = series.labels.iter_mut().find(|label| label.name == "__name__") {
+                name.value.truncate(name.value.len().saturating_sub(suffix.len()));
+            }
             let key = hash(&series.labels);
             if differs(key) {
-                stored.extend(points(&series).into_iter().map(|(time, value)| (hash((key, time)), value)));
+                stored.extend(points(&series).into_iter().map(|(time, value)| ((key, time), value)));
             }
             match stored.len() > SERIES_MAX {
                 true => Err(Kind::Refused
@@ -311,14 +340,33 @@ impl<'a> Copier<'a> {
                 false => Ok(()),
             }
         })?;
+        Ok(stored)
+    }
+
+    /// Reads the series that differ again, and counts the samples that the target lacks or has with another value. Also
+    /// describes the first. `sums` has the histograms that the target has converted.
+    fn count_missing(
+        &self,
+        source: &dyn History,
+        selector: &[Matcher],
+        range: Range<i64>,
+        differs: impl Fn(u64) -> bool,
+        [stored, sums]: [&Values; 2],
+    ) -> Result<(u64, Option<String>), Failure> {
         let mut total = 0;
         let mut example = None;
         self.read_source(source, selector, range.clone(), &mut |series| {
             let key = hash(&series.labels);
-            let found = |time: i64| stored.get(&hash((key, time)));
+            let found = |time: i64| {
+                let place = (key, time);
+                stored.get(&place).or_else(|| sums.get(&place).filter(|_| !series.histograms.is_empty()))
+            };
             let mut missing = if differs(key) { points(&series) } else { Vec::new() };
-            missing.retain(|(time, value)| !found(*time).is_some_and(|other| is_close(*value, *other)));
+            missing.retain(|(time, value)| {
+                !found(*time).is_some_and(|other| self.peaks.is_same(key, *value, *other))
+            });
             total += missing.len() as u64;
+            self.warn_of_other_replica(&series, stored);
             let Some((time, value)) = missing.first().filter(|_| example.is_none()) else { return Ok(()) };
             let [start, end, at] = [range.start, range.end, *time].map(print_rfc3339);
             let name = series_name(&series.labels);
@@ -333,6 +381,24 @@ impl<'a> Copier<'a> {
         })?;
         Ok((total, example))
     }
+
+    /// Warns once if the target has further samples between those of a series whose replicas were merged.
+    fn warn_of_other_replica(&self, series: &TimeSeries, stored: &Values) {
+        let is_checked =
+            self.writes && !self.options.replica_labels.is_empty() && !self.has_shown_merge.get();
+        let Some(Range { start, end }) = series.range().filter(|_| is_checked) else { return };
+
+        let key = hash(&series.labels);
+        let further = stored.range((key, start)..(key, end)).count().saturating_sub(series.count());
+        if further > 0 {
+            self.has_shown_merge.set(true);
+            let [start, end] = [start, end].map(print_rfc3339);
+            progress::warn(format_args!(
+                "the target has {further} further samples of {} between {start} and {end}. If an earlier import followed another replica, both now alternate; delete that period, and import again",
+                series_name(&series.labels)
+            ));
+        }
+    }
 }
 
 /// Returns the selector for the same series after the `changes` of `--label`.
@@ -344,6 +410,12 @@ fn in_target(selector: &[Matcher], changes: &[Label]) -> Vec<Matcher> {
         selector.push(Matcher::new(&name, "=", &value));
     }
     selector
+}
+
+/// Returns a selector for the sums of the classic histograms that the selected series may have become.
+fn of_sums(selector: &[Matcher]) -> Vec<Matcher> {
+    let others = selector.iter().filter(|matcher| matcher.name != "__name__").cloned();
+    others.chain([Matcher::new("__name__", "=~", &format!(".+{SUM_SUFFIX}"))]).collect()
 }
 
 /// Applies `--label`, and brings the labels into the form in which the target returns them.

@@ -13,6 +13,7 @@ pub mod chunks;
 mod copier;
 pub mod export;
 pub mod files;
+mod m3;
 mod part;
 pub(crate) mod progress;
 pub mod prompb;
@@ -65,6 +66,9 @@ pub struct Options {
     /// Set a label on every series, or remove it if the value is empty. Can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_label)]
     labels: Vec<Label>,
+    /// An external label that tells the replicas in a bucket apart. Each series is copied once, without it. Can be repeated
+    #[arg(long = "replica-label", value_name = "NAME")]
+    replica_labels: Vec<String>,
     /// Read and count the samples without storing them
     #[arg(long)]
     dry_run: bool,
@@ -138,7 +142,15 @@ pub(crate) fn run(options: &Options, services: &Services) -> Result<()> {
         .map_err(anyhow::Error::msg)
         .context("parse error in --match, which must be a plain selector")?;
 
+    if let Some(matcher) = selector.iter().flatten().find(|one| options.replica_labels.contains(&one.name)) {
+        bail!("--replica-label reads all replicas, so remove `{}` from --match", matcher.name);
+    }
+
     if is_server {
+        ensure!(
+            options.replica_labels.is_empty(),
+            "--replica-label is for folders and buckets; from a server, copy one replica with --match '{{NAME=\"VALUE\"}}' --label NAME="
+        );
         let profile = options.from_config.as_deref().map(Profile::read).transpose()?.unwrap_or_default();
         let source = Source::discover(&options.from, &profile, options.from_header.clone())?;
         let target = Target::open(options, now)?;
@@ -195,7 +207,7 @@ fn report(options: &Options, outcome: &Outcome, target: &Target) -> Result<()> {
     };
     if target.is_foreign && histograms > 0 && (missing > 0 || options.no_compare) {
         progress::warn(format_args!(
-            "some servers, such as VictoriaMetrics, accept native histograms without storing them as such"
+            "some servers, such as older releases of VictoriaMetrics, accept native histograms without storing them as such"
         ));
     }
     ensure!(is_whole, "the parts of the source that are named above could not be read");

@@ -115,6 +115,14 @@ impl TimeSeries {
         self.histograms.retain(|histogram| is_kept(histogram.timestamp));
     }
 
+    /// Removes the marks of counter resets. Prometheus does not trust them either: each compares a histogram with one
+    /// that may have been deleted since, or that a late sample has followed.
+    pub fn forget_resets(&mut self) {
+        for histogram in self.histograms.iter_mut().filter(|one| one.reset_hint != Histogram::GAUGE) {
+            histogram.reset_hint = Histogram::UNKNOWN;
+        }
+    }
+
     /// Adds the samples of `more`.
     pub fn append(&mut self, more: TimeSeries) {
         self.samples.extend(more.samples);

@@ -101,6 +101,29 @@ impl<'a> Server<'a> {
         Ok(Server { agent: profile.agent_with(url, config)?, base, query, profile, headers, credentials })
     }
 
+    /// Returns whether the server has a route that only Sarsen has, or `None` if it does not tell.
+    pub fn is_sarsen(&self) -> Option<bool> {
+        match self.send("/api/v1/status/user", &[], &[], &[]) {
+            Ok(response) => Some(response.body().mime_type() == Some("application/json")),
+            Err(Failure { kind: Kind::NotFound | Kind::Refused, .. }) => Some(false),
+            Err(_) => None,
+        }
+    }
+
+    /// Returns whether every request has this header.
+    pub fn has_header(&self, name: &str) -> bool {
+        self.headers.iter().any(|(given, _)| given == name)
+    }
+
+    /// Adds a header to every request, unless the user has given it.
+    pub fn with_header(mut self, name: &str, value: &str) -> Server<'a> {
+        if !self.has_header(name) {
+            self.headers
+                .push(super::parse_header(&format!("{name}: {value}")).expect("BUG: an invalid header"));
+        }
+        self
+    }
+
     /// Sends a `POST` request, or `GET` without a body. Returns the response if it is successful.
     pub fn send(
         &self,

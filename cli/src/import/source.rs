@@ -41,6 +41,21 @@ pub trait History {
 
     /// Returns the names of the matching metrics, as far as they are known.
     fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>>;
+
+    /// Returns whether there is a matching sample, or `None` if the read fails.
+    fn has_sample(&self, matchers: &[Matcher], range: Range<i64>) -> Option<bool> {
+        let mut is_found = false;
+        let outcome = self.read(matchers, range, &mut |_| {
+            is_found = true;
+            Err(Kind::Fatal.because("found a sample"))
+        });
+        (is_found || outcome.is_ok()).then_some(is_found)
+    }
+
+    /// Returns false only if the server says that it has no such sample.
+    fn may_have(&self, matchers: &[Matcher], range: Range<i64>) -> bool {
+        self.has_sample(matchers, range) != Some(false)
+    }
 }
 
 pub struct Source<'a> {
@@ -49,11 +64,25 @@ pub struct Source<'a> {
     /// Whether to ask for a stream of chunks. A server without that feature sends plain samples anyway.
     accepts_chunks: Cell<bool>,
     has_warned: Cell<bool>,
+    /// Whether the marks of counter resets are data. Only Sarsen's are: it keeps those that a sender has set.
+    trusts_resets: bool,
 }
 
 impl<'a> Source<'a> {
     pub fn new(server: Server<'a>, route: String) -> Source<'a> {
-        Source { server, route, accepts_chunks: Cell::new(true), has_warned: Cell::new(false) }
+        Source {
+            server,
+            route,
+            accepts_chunks: Cell::new(true),
+            has_warned: Cell::new(false),
+            trusts_resets: false,
+        }
+    }
+
+    /// Returns the same source with a further header, unless the user has given it.
+    pub fn with_header(&self, name: &str, value: &str) -> Source<'a> {
+        let source = Source::new(self.server.clone().with_header(name, value), self.route.clone());
+        Source { trusts_resets: self.trusts_resets, ..source }
     }
 
     /// Connects to the route in `url`, or to the first of the usual routes below it that answers.
@@ -63,12 +92,14 @@ impl<'a> Source<'a> {
         headers: Vec<(HeaderName, HeaderValue)>,
     ) -> Result<Source<'a>> {
         let server = Server::new(url, profile, headers, "the file of --from-config").context("--from")?;
-        Source::find(server).map_err(|Failure { kind, error }| match kind {
+        let mut source = Source::find(server).map_err(|Failure { kind, error }| match kind {
             Kind::NotFound => {
                 anyhow!("--from has neither remote read nor export; give the URL of that route. {error}")
             }
             _ => error,
-        })
+        })?;
+        source.trusts_resets = source.server.is_sarsen() == Some(true);
+        Ok(source)
     }
 
     /// Like [`Source::discover`], for the URL of `server`.
@@ -104,15 +135,18 @@ impl<'a> Source<'a> {
         self.route.ends_with("/prom/remote/read")
     }
 
+    /// Returns the answer of another route of the same API, if it is JSON.
+    pub fn get_json(&self, route: &str, params: &[(&str, String)]) -> Option<serde_json::Value> {
+        let path = format!("{}{API}{route}", self.route.split(API).next()?);
+        let response = self.server.send(&path, params, &[], &[]).ok()?;
+        let body = response.into_body().into_with_config().limit(MESSAGE_BYTES_MAX).read_to_vec().ok()?;
+        serde_json::from_slice(&body).ok()
+    }
+
     /// Checks the route and the credentials with a read that selects nothing.
     pub fn check(&self) -> Result<(), Failure> {
         let now = common::time::now_ms();
         self.read(&[Matcher::new("__name__", "=", "sarsen:import:check")], now - 1..now, &mut |_| Ok(()))
-    }
-
-    /// Returns false only if the server says that it has no such sample.
-    pub fn may_have(&self, matchers: &[Matcher], range: Range<i64>) -> bool {
-        self.read(matchers, range, &mut |_| Err(Kind::Fatal.because("found a sample"))).is_err()
     }
 }
 
@@ -123,6 +157,9 @@ impl History for Source<'_> {
         let (start_ms, end_ms) = (range.start - i64::from(range.start != 0), range.end);
         let consume = &mut |mut series: TimeSeries| {
             series.retain(|time| range.contains(&time));
+            if !self.trusts_resets {
+                series.forget_resets();
+            }
             if series.count() == 0 { Ok(()) } else { consume(series) }
         };
         let is_export = self.is_export();
@@ -167,10 +204,7 @@ impl History for Source<'_> {
     }
 
     fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>> {
-        let path = format!("{}{API}label/__name__/values", self.route.split(API).next()?);
-        let response = self.server.send(&path, &lookup(matchers, range), &[], &[]).ok()?;
-        let body = response.into_body().into_with_config().limit(MESSAGE_BYTES_MAX).read_to_vec().ok()?;
-        let mut body: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        let mut body = self.get_json("label/__name__/values", &lookup(matchers, range))?;
         serde_json::from_value(body.get_mut("data")?.take()).ok()
     }
 }

@@ -57,11 +57,11 @@ impl<'a> Target<'a> {
         let connect = |url| Server::new(url, Profile::current(), options.headers.clone(), credentials);
         let mut server = connect(&remote.url).context("--url")?;
         // The path prefix of a node may look like a route.
-        let mut identified = is_sarsen(&server);
+        let mut identified = server.is_sarsen();
         let route = if identified == Some(true) { None } else { split_write_route(&mut server.base) };
         if route.is_some() {
             // The gateway of another server may refuse all other routes.
-            identified = is_sarsen(&server).or(Some(false));
+            identified = server.is_sarsen().or(Some(false));
         }
         let mut writer = server.clone();
         writer.base += &namespace.path(route.as_deref().unwrap_or("/api/v1/write"));
@@ -225,15 +225,6 @@ fn split_write_route(url: &mut String) -> Option<String> {
     // The last segment can also be a host or a namespace.
     let at = (is_route && !start.ends_with('/') && !start.ends_with("/ns")).then_some(start.len())?;
     Some(url.split_off(url.rfind("/api/").filter(|api| !url[..*api].ends_with('/')).unwrap_or(at)))
-}
-
-/// Returns whether the server has a route that only Sarsen has, or `None` if it does not tell.
-fn is_sarsen(server: &Server) -> Option<bool> {
-    match server.send("/api/v1/status/user", &[], &[], &[]) {
-        Ok(response) => Some(response.body().mime_type() == Some("application/json")),
-        Err(Failure { kind: Kind::NotFound | Kind::Refused, .. }) => Some(false),
-        Err(_) => None,
-    }
 }
 
 /// Splits a series into short runs of floats or of histograms. Other servers need them in the order of time.

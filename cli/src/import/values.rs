@@ -1,8 +1,10 @@
 //! Compares values, and undoes the rounding of a source where it would look like a counter reset.
 
+use super::copier::SERIES_MAX;
 use super::prompb::{Matcher, TimeSeries};
 use super::server::Failure;
 use super::source::{History, Source};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::Range;
@@ -10,12 +12,16 @@ use std::ops::Range;
 /// Maximum relative error of a value from VictoriaMetrics, which keeps about 12 digits.
 const ROUNDING: f64 = 1e-10;
 
+/// Maximum error of a value in VictoriaMetrics, relative to the greatest of its series. The values of a block are 64-bit
+/// integers with one decimal exponent.
+const SHARED_ROUNDING: f64 = 1e-17;
+
 pub fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
 /// Returns whether two values are equal apart from rounding.
-pub fn is_close(a: f64, b: f64) -> bool {
+fn is_close(a: f64, b: f64) -> bool {
     a == b || a.is_nan() && b.is_nan() || (a - b).abs() <= ROUNDING * a.abs().min(b.abs())
 }
 
@@ -34,6 +40,32 @@ pub fn points(series: &TimeSeries) -> Vec<(i64, f64)> {
 /// Returns a digest of samples. The digests of the parts of a series add up.
 pub fn digest(points: &[(i64, f64)]) -> u64 {
     points.iter().map(|(time, value)| hash((time, value.to_bits()))).fold(0, u64::wrapping_add)
+}
+
+/// The greatest magnitude that each series has sent to VictoriaMetrics, by the hash of its labels.
+#[derive(Default)]
+pub struct Peaks(RefCell<HashMap<u64, f64>>);
+
+impl Peaks {
+    pub fn learn(&self, key: u64, points: &[(i64, f64)]) {
+        let mut all = self.0.borrow_mut();
+        // Most of them have ended by now.
+        if all.len() == 2 * SERIES_MAX {
+            all.clear();
+        }
+        let peak = all.entry(key).or_default();
+        *peak = points
+            .iter()
+            .map(|(_, value)| value.abs())
+            .filter(|value| value.is_finite())
+            .fold(*peak, f64::max);
+    }
+
+    /// Returns whether two values of a series are equal apart from rounding.
+    pub fn is_same(&self, key: u64, a: f64, b: f64) -> bool {
+        is_close(a, b)
+            || self.0.borrow().get(&key).is_some_and(|peak| (a - b).abs() <= SHARED_ROUNDING * peak)
+    }
 }
 
 /// The first and the last exact sample that the target has of each series, by the hash of its labels.

@@ -2,14 +2,18 @@
 
 use super::checkpoint::{Checkpoint, State};
 use super::copier::{Copier, Counts, WINDOW_MS};
+use super::m3::M3;
 use super::progress::{self, Progress};
 use super::prompb::Matcher;
-use super::source::Source;
+use super::source::{History, Source};
 use super::target::Target;
 use super::{Options, Outcome};
 use anyhow::{Context, Result, ensure};
 use common::time::print_rfc3339;
 use std::ops::Range;
+
+/// The period after the start of an import in which a sample counts as one from the future.
+const FUTURE_MS: Range<i64> = 60_000..12 * 3_600_000;
 
 pub fn import(
     source: &Source,
@@ -27,6 +31,14 @@ pub fn import(
             || options.dry_run,
         "--from is the target itself; name the target with --url or --namespace"
     );
+    let m3 = source.is_m3().then(|| M3::new(source));
+    let history: &dyn History = m3.as_ref().map_or(source, |m3| m3);
+    let future = end + FUTURE_MS.start..end + FUTURE_MS.end;
+    if options.between.end.is_none() && history.has_sample(&selector, future) == Some(true) {
+        progress::warn(format_args!(
+            "the source has samples ahead of this clock; to copy them too, give a later --end"
+        ));
+    }
     let mut copier = Copier::new(options, target, selector);
 
     let checkpoint = Checkpoint::of(options);
@@ -34,7 +46,7 @@ pub fn import(
         Some(state)
             if state
                 .last_copied
-                .map_or(Ok(true), |(start, end)| copier.has_window(source, start..end))? =>
+                .map_or(Ok(true), |(start, end)| copier.has_window(history, start..end))? =>
         {
             let at = print_rfc3339(state.next);
             progress::note(format_args!("resuming at {at}; to start over, delete {checkpoint}"));
@@ -42,7 +54,7 @@ pub fn import(
         }
         _ => {
             progress::note(format_args!("looking for the oldest sample in {}", source.url()));
-            let start = copier.skip_gap(source, start..end);
+            let start = copier.skip_gap(history, start..end);
             State { start, next: start, last_copied: None, counts: Counts::default() }
         }
     };
@@ -65,7 +77,7 @@ pub fn import(
     while state.next < end {
         let window = state.next..end.min(state.next - state.next.rem_euclid(window_ms) + window_ms);
         copier.end_period();
-        let counts = copier.copy(source, window.clone(), &mut progress).with_context(|| {
+        let counts = copier.copy(history, window.clone(), &mut progress).with_context(|| {
             let at = print_rfc3339(window.start);
             let advice = if state.counts.samples == 0 && options.between.start.is_none() {
                 " (if the source refuses times outside its retention, give --start)"
@@ -77,7 +89,7 @@ pub fn import(
         state.counts += counts;
         state.next = window.end;
         if counts.samples == 0 {
-            state.next = copier.skip_gap(source, window.end..end);
+            state.next = copier.skip_gap(history, window.end..end);
         } else if counts.missing == 0 {
             state.last_copied = Some((window.start, window.end));
         }

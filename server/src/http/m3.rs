@@ -14,7 +14,7 @@ const STORAGE_POLICY: &str = "m3-storage-policy";
 const MAP_TAGS: &str = "m3-map-tags-json";
 const READ_CONSISTENCY: &str = "m3-read-consistency-level";
 /// The headers that change no result.
-const HARMLESS: [&str; 2] = ["m3-source", "m3-engine"];
+const HARMLESS: [&str; 3] = ["m3-source", "m3-engine", "m3-limit-require-exhaustive"];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

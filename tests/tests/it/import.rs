@@ -1,7 +1,12 @@
 //! Tests of `sarsen import`. `prometheus::random` compares the answers to queries over imported history.
 
+mod afterwards;
 mod files;
+mod folders;
+mod layout;
 mod leaving;
+mod m3;
+mod replay;
 
 use serde_json::{Value, json};
 use std::path::Path;
@@ -90,6 +95,18 @@ pub fn history(client: &Client) -> Vec<Value> {
     let mut series = data["result"].as_array().expect("a list").clone();
     series.sort_by_key(|series| series["metric"].to_string());
     series
+}
+
+/// Returns the floats of all series that match `selector`.
+fn stored(client: &Client, selector: &str) -> layout::Samples {
+    let answer = client.instant(&format!("{selector}[1y]"), now_ms() as f64 / 1e3).expect("an answer");
+    answer.into_values().flatten().map(|(seconds, value)| ((seconds * 1e3).round() as i64, value)).collect()
+}
+
+/// Returns the only value of a query.
+fn number(client: &Client, query: &str, time_ms: i64) -> f64 {
+    let answer = client.instant(query, time_ms as f64 / 1e3).expect("an answer");
+    answer.into_values().next().expect("a series")[0].1
 }
 
 pub fn count(history: &[Value]) -> usize {
@@ -509,4 +526,33 @@ fn a_tenant_of_a_protected_source_is_imported_into_a_namespace() {
     assert_contains(&run(0, &config), &["in target  80 of them"]);
     assert!(raw_history(&target.client.in_namespace("new")) == raw_history(&source.in_namespace("old")));
     assert_eq!(count(&history(&target.client)), 0);
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn marks_of_resets_in_a_remote_read_of_prometheus_are_ignored() {
+    let dir = temporary();
+    let time = |minute: i64| recent_window() + minute * 60_000;
+    let chunks =
+        (0..4).map(|minute| layout::Chunk::histogram(time(minute), 100 + minute as u64, minute == 2));
+    let series = [("wait".to_owned(), chunks.collect())].into();
+    layout::Block { series, ..layout::Block::new(time(0)..time(120)) }.write(&dir.path().join("prometheus"));
+    let prometheus =
+        peers::prometheus_with(dir.path(), free_port(), "", &["--enable-feature=native-histograms"]);
+
+    let target = start(&dir, "target", &[]);
+    succeeds(dir.path(), prometheus.client.url(), target.client.url(), &["--start=now-1d"]);
+    assert_eq!(number(&target.client, "resets(wait[1h])", time(3)), 0.0);
+}
+
+#[test]
+fn samples_ahead_of_the_clock_are_not_left_behind_in_silence() {
+    let dir = temporary();
+    let [source, target] = ["source", "target"].map(|name| start(&dir, name, &[]));
+    let ahead = Series::named("up", "job", "a").sample(recent_window(), 1.0).sample(now_ms() + 540_000, 2.0);
+    write(&source.client, &[ahead]);
+
+    let import = |flags| succeeds(dir.path(), source.client.url(), target.client.url(), flags);
+    assert_contains(&import(&["--start=now-1d"]), &["ahead of this clock", "in target  1 of them"]);
+    assert_contains(&import(&["--start=now-1d", "--end=now+1h"]), &["in target  2 of them"]);
 }

@@ -16,7 +16,7 @@ use super::store::{Reader, Result};
 use crate::import::chunks;
 use crate::import::prompb::{Label, TimeSeries};
 use prost::bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::{Range, RangeInclusive};
 
 const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];
@@ -31,8 +31,13 @@ const TOMBSTONES_BYTES_MAX: u64 = 256 << 20;
 /// Maximum distance over which the next intact series is sought after damage.
 const SKIPPED_BYTES_MAX: u64 = 64 << 10;
 
+pub const TOMBSTONES_ADVICE: &str = "a copy of the block without this file, and without `numTombstones` in meta.json, is imported with its deleted samples";
+
 /// The deleted times of each series, by its id.
 pub type Tombstones = HashMap<u64, Vec<RangeInclusive<i64>>>;
+
+/// The deleted times of each series, by its labels.
+pub type Deletions = HashMap<Vec<Label>, Vec<RangeInclusive<i64>>>;
 
 pub struct Series {
     pub id: u64,
@@ -90,6 +95,15 @@ impl Index {
         let symbols = file.read(at + 4, len + 4)?;
         let positions = symbol_positions(&symbols).ok_or_else(|| file.damage("the symbols are damaged"))?;
         Ok(Index { file, symbols, positions, unread: start..end, intact_until: start })
+    }
+
+    /// Adds the block's `tombstones` to `deletions`.
+    pub fn resolve(mut self, tombstones: Tombstones, deletions: &mut Deletions) -> Result<()> {
+        // In the order of the file.
+        for (id, ranges) in BTreeMap::from_iter(tombstones) {
+            deletions.entry(self.read(id.saturating_mul(ALIGNMENT))?.labels).or_default().extend(ranges);
+        }
+        Ok(())
     }
 
     fn symbol(&self, input: &mut Input) -> Option<Bytes> {
@@ -194,7 +208,6 @@ pub fn read_tombstones(mut file: Reader) -> Result<Tombstones> {
         }
         Some(all)
     };
-    decode(&file.read_all(TOMBSTONES_BYTES_MAX)?).ok_or_else(|| {
-        file.damage("damaged; a copy of the block without this file is imported with its deleted samples")
-    })
+    decode(&file.read_all(TOMBSTONES_BYTES_MAX)?)
+        .ok_or_else(|| file.damage(format_args!("damaged; {TOMBSTONES_ADVICE}")))
 }

@@ -3,6 +3,7 @@
 use super::block::{self, Chunk, Index, Series, Tombstones};
 use super::meta::Block;
 use super::omissions::Omissions;
+use super::replicas;
 use super::selection::Selection;
 use super::store::{self, Reader, Store};
 use crate::import::copier::relabel;
@@ -10,12 +11,13 @@ use crate::import::prompb::{Label, TimeSeries};
 use crate::import::values::hash;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Number of samples from which a part of a series is passed on.
 const PIECE_SAMPLES: usize = 2000;
 
-/// Blocks with the same external labels whose periods overlap.
+/// Blocks with the same external labels, apart from those of replicas, whose periods overlap.
 pub struct Group {
     pub blocks: Vec<Block>,
     pub range: Range<i64>,
@@ -86,20 +88,9 @@ struct Member<'a> {
 
 impl<'a> Member<'a> {
     fn open(store: &'a Store, block: &'a Block) -> store::Result<Member<'a>> {
-        let open = |name| store.reader(&format!("{}{name}", block.folder));
-        let tombstones = if block.has_tombstones {
-            block::read_tombstones(open("tombstones")?)?
-        } else {
-            Tombstones::new()
-        };
-        Ok(Member {
-            store,
-            block,
-            index: Index::open(open("index")?)?,
-            tombstones,
-            series: None,
-            file: (0, None),
-        })
+        let tombstones = block.tombstones(store)?;
+        let index = Index::open(store.reader(&format!("{}index", block.folder))?)?;
+        Ok(Member { store, block, index, tombstones, series: None, file: (0, None) })
     }
 
     /// Reads the next intact series, if the last one has been taken.
@@ -184,6 +175,11 @@ impl<'a> Cursor<'a> {
             }
         }
 
+        let replica = |chunk: &Pending| &self.members[chunk.member].block.replica;
+        if self.pending.iter().any(|chunk| replica(chunk) != replica(&self.pending[0])) {
+            return Ok(Some((self.numbers.start, self.merge_replicas(omissions)?)));
+        }
+
         let enough = self.current.count() + PIECE_SAMPLES;
         while self.current.count() < enough
             && let Some(Pending { member, id, chunk }) = self.pending.pop()
@@ -197,6 +193,21 @@ impl<'a> Cursor<'a> {
 
         let rest = self.pending.last().map(|next| self.current.split_off(next.chunk.min)).unwrap_or_default();
         Ok(Some((self.numbers.start, std::mem::replace(&mut self.current, rest))))
+    }
+
+    /// Returns all of the current series, because the choice of a sample depends on its neighbours.
+    fn merge_replicas(&mut self, omissions: &mut Omissions) -> Result<TimeSeries> {
+        let mut all = BTreeMap::<&[Label], TimeSeries>::new();
+        while let Some(Pending { member, id, chunk }) = self.pending.pop() {
+            let block = self.members[member].block;
+            let samples = omissions.tolerate(&block.title, self.members[member].read(id, chunk))?;
+            all.entry(&block.replica).or_default().append(samples.unwrap_or_default());
+        }
+
+        let mut merged = std::mem::take(&mut self.current);
+        all.into_values().for_each(|replica| replicas::fill_gaps(&mut merged, replica));
+        merged.retain(|time| self.times.contains(&time));
+        Ok(merged)
     }
 
     /// Moves to the next series, and lists its selected chunks. Returns false at the end.

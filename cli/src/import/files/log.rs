@@ -1,149 +1,68 @@
-//! Reads the samples that no block has yet: the last checkpoint, the write-ahead log, and the log of out-of-order samples.
+//! Replays the logs as Prometheus does at a start, which gives the samples that no block has yet.
 //!
-//! The first pass collects series and tombstones, which may follow their samples. The second sorts the samples by series.
+//! An id means the series that the latest earlier row defined for it. The first pass collects the series and their
+//! tombstones, which follow their samples. The second sorts the samples by series.
 
-use super::block::Tombstones;
+use super::block::Deletions;
 use super::input::Input;
 use super::omissions::Omissions;
 use super::record::{self, Row};
-use super::segment::Segment;
 use super::selection::Selection;
 use super::sorter::Sorter;
-use super::store::{Reader, Store};
+use super::wal::{Origin, SegmentFile, Segments, Visitor};
 use crate::import::batch::widen;
-use crate::import::progress::{self, StatusLine};
+use crate::import::progress::{note, warn};
 use crate::import::prompb::{Label, TimeSeries};
 use anyhow::Result;
+use common::time::print_rfc3339;
 use prost::bytes::Bytes;
-use std::collections::HashMap;
-use std::ops::Range;
+use std::collections::{HashMap, HashSet};
+use std::ops::{Range, RangeInclusive};
 
 /// Size of the records whose samples are sorted in memory: a base, and an allowance for each series.
 const SORTED_BYTES: usize = 32 << 20;
 const SORTED_BYTES_PER_SERIES: usize = 128;
 
-struct SegmentFile {
-    reader: Reader,
-    is_last: bool,
-    is_out_of_order: bool,
+/// The tombstone of a stale series that has moved to a block. It ends the definition of its id.
+const MOVED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+
+/// What the rest of a folder says about its logs.
+pub struct Surroundings {
+    /// The time before which in-order samples are in blocks, or have been deleted there.
+    pub cut_off: i64,
+    /// The deletions in blocks that may overlap with the logs after `cut_off`.
+    pub deletions: Deletions,
+    /// Whether the folder has none of the files that only a server writes.
+    pub may_be_of_agent: bool,
 }
 
-/// The open segments. They stay readable if a running Prometheus deletes them.
+impl Surroundings {
+    fn cuts_off(&self, segment: &SegmentFile, time: i64) -> bool {
+        segment.origin != Origin::OutOfOrder && time < self.cut_off
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Definition {
+    /// The number of the label set, which can have several definitions.
+    number: u32,
+    /// The number of earlier definitions.
+    ordinal: u64,
+}
+
+/// The meaning of each id at the current row.
 #[derive(Default)]
-pub struct Segments(Vec<SegmentFile>);
-
-impl Segments {
-    /// Opens the logs in the folder `root`, which has the entries `names`.
-    pub fn open(store: &Store, root: &str, names: &[String], omissions: &mut Omissions) -> Result<Segments> {
-        let has = |folder: &str| names.iter().any(|name| name == folder);
-        if has("wbl/") && !has("wal/") {
-            omissions.add(&format!("{root}wal/"), "its segments are missing".to_owned());
-        }
-
-        let mut all = Segments::default();
-        for name in names.iter().filter(|name| ["wal/", "wbl/"].contains(&name.as_str())) {
-            let folder = format!("{root}{name}");
-            let Some(names) = omissions.tolerate(&folder, store.list(&folder))? else { continue };
-            let number =
-                |name: &String| name.strip_prefix("checkpoint.")?.strip_suffix('/')?.parse::<u32>().ok();
-            let checkpoint = names.iter().filter_map(|name| Some((u64::from(number(name)?), name))).max();
-            if let Some((_, name)) = checkpoint {
-                all.add(store, &format!("{folder}{name}"), Some(0), omissions)?;
-            }
-
-            let complete = all.0.len();
-            // Without a checkpoint, only the log of out-of-order samples may have been truncated.
-            let first = (name == "wal/").then(|| checkpoint.map_or(0, |(number, _)| number + 1));
-            all.add(store, &folder, first, omissions)?;
-            if checkpoint.is_some() && (complete == 0 || complete == all.0.len()) {
-                omissions.add(
-                    &folder,
-                    "the segments in its checkpoint, or those after it, are missing".to_owned(),
-                );
-            }
-            // A start of Prometheus adds an empty segment before it repairs the previous one.
-            if let Some(last) = all.0[complete..].iter_mut().rfind(|file| file.reader.len > 0) {
-                last.is_last = true;
-            }
-        }
-        Ok(all)
-    }
-
-    /// Opens the segments of a folder from the number `first` on.
-    fn add(
-        &mut self,
-        store: &Store,
-        folder: &str,
-        first: Option<u64>,
-        omissions: &mut Omissions,
-    ) -> Result<()> {
-        let mut expected = first;
-        for name in omissions.tolerate(folder, store.list(folder))?.unwrap_or_default() {
-            if name.starts_with('0') && name.parse::<u32>().is_err() {
-                omissions.add(folder, format!("{name} is not a plain segment, so its samples are missing"));
-            }
-            let Some(number) =
-                name.parse::<u32>().ok().map(u64::from).filter(|number| Some(*number) >= first)
-            else {
-                continue;
-            };
-            if let Some(missing) = expected.replace(number + 1).filter(|expected| *expected != number) {
-                omissions.add(folder, format!("the segment {missing:08} is missing"));
-            }
-            if let Some(reader) = omissions.tolerate(folder, store.reader(&format!("{folder}{name}")))? {
-                self.0.push(SegmentFile {
-                    reader,
-                    is_last: false,
-                    is_out_of_order: folder.ends_with("wbl/"),
-                });
-            }
-        }
-        Ok(())
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Passes all rows to `visitor`, except for the in-order samples before `cut_off`. Returns the number of those.
-    fn scan(&self, cut_off: i64, omissions: &mut Omissions, visitor: &mut impl Visitor) -> Result<u64> {
-        let mut skipped = 0;
-        let mut status = StatusLine::default();
-        for (index, SegmentFile { reader, is_last, is_out_of_order }) in self.0.iter().enumerate() {
-            status.show(|| format!("reading the log: {index} of {} segments", self.0.len()));
-            let part = format!("the log segment {}", reader.path);
-            for record in Segment::new(reader.clone(), *is_last) {
-                let Some(record) = omissions.tolerate(&part, record)? else { continue };
-                let decoded = record::decode(&record, &mut |id, row| {
-                    if *is_out_of_order || timestamp(&row).is_none_or(|time| time >= cut_off) {
-                        visitor.row(id, row);
-                    } else {
-                        skipped += 1;
-                    }
-                });
-                if let Err(cause) = decoded {
-                    omissions.add(&part, cause);
-                }
-                visitor.end_record(record.len())?;
-            }
-        }
-        Ok(skipped)
-    }
+struct Ids {
+    current: HashMap<u64, Definition>,
+    definitions: u64,
 }
 
-trait Visitor {
-    fn row(&mut self, id: u64, row: Row);
-
-    fn end_record(&mut self, _bytes: usize) -> Result<()> {
-        Ok(())
-    }
-}
-
-fn timestamp(row: &Row) -> Option<i64> {
-    match row {
-        Row::Float(sample) => Some(sample.timestamp),
-        Row::Histogram(histogram) => Some(histogram.timestamp),
-        Row::Series(_) | Row::Tombstone(_) => None,
+impl Ids {
+    fn define(&mut self, id: u64, number: u32) {
+        if self.current.get(&id).is_none_or(|known| known.number != number) {
+            self.current.insert(id, Definition { number, ordinal: self.definitions });
+            self.definitions += 1;
+        }
     }
 }
 
@@ -152,59 +71,164 @@ fn timestamp(row: &Row) -> Option<i64> {
 struct Catalog {
     /// The number of each encoded label set.
     series: HashMap<Bytes, u32>,
-    /// The number of each id. A label set can have several ids.
-    numbers: HashMap<u64, u32>,
-    tombstones: Tombstones,
+    /// The deleted times of each series, by its number.
+    tombstones: HashMap<u32, Vec<RangeInclusive<i64>>>,
+    /// The ordinals of the definitions whose samples have moved to a block.
+    moved: HashSet<u64>,
     range: Option<Range<i64>>,
+    /// Whether an agent has written the checkpoint, with a zero at the last timestamp of each series.
+    has_placeholders: bool,
 }
 
-impl Visitor for Catalog {
-    fn row(&mut self, id: u64, row: Row) {
-        if let Some(time) = timestamp(&row) {
-            widen(&mut self.range, time..time.saturating_add(1));
+/// The state of the first pass.
+struct Inspector<'a> {
+    surroundings: &'a Surroundings,
+    catalog: Catalog,
+    ids: Ids,
+    /// Number of samples before the cut-off.
+    old_samples: u64,
+    /// The ids with a sample in the checkpoint, while each has a single zero there.
+    placeholders: Option<HashSet<u64>>,
+    /// Number of samples whose id has no definition, and the segment of the first.
+    orphans: Option<(u64, String)>,
+    /// The empty segments so far, and the number of them that precede such a sample.
+    empty_segments: Vec<String>,
+    suspect_segments: usize,
+}
+
+impl Visitor for Inspector<'_> {
+    fn begin_segment(&mut self, segment: &SegmentFile) {
+        if segment.is_empty() && segment.origin != Origin::OutOfOrder {
+            self.empty_segments.push(segment.title());
         }
+    }
+
+    fn row(&mut self, segment: &SegmentFile, id: u64, row: Row) {
+        let Inspector { catalog, ids, .. } = self;
         match row {
             Row::Series(labels) => {
-                let next = self.series.len() as u32;
-                self.numbers.insert(id, *self.series.entry(Bytes::copy_from_slice(labels)).or_insert(next));
+                let next = catalog.series.len() as u32;
+                ids.define(id, *catalog.series.entry(Bytes::copy_from_slice(labels)).or_insert(next));
             }
-            Row::Tombstone(range) => self.tombstones.entry(id).or_default().push(range),
-            Row::Float(_) | Row::Histogram(_) => {}
+            Row::Tombstone(range) if range == MOVED => {
+                catalog.moved.extend(ids.current.remove(&id).map(|ended| ended.ordinal));
+            }
+            Row::Tombstone(range) => {
+                if let Some(definition) = ids.current.get(&id) {
+                    catalog.tombstones.entry(definition.number).or_default().push(range);
+                }
+            }
+            Row::Float(sample) => self.sample(segment, id, sample.timestamp, sample.value.to_bits() == 0),
+            Row::Histogram(histogram) => self.sample(segment, id, histogram.timestamp, false),
         }
+    }
+}
+
+impl Inspector<'_> {
+    fn sample(&mut self, segment: &SegmentFile, id: u64, time: i64, is_zero: bool) {
+        if segment.origin == Origin::Checkpoint {
+            self.placeholders.take_if(|ids| !(is_zero && ids.insert(id)));
+        }
+
+        if self.surroundings.cuts_off(segment, time) {
+            self.old_samples += 1;
+        } else if self.ids.current.contains_key(&id) {
+            widen(&mut self.catalog.range, time..time.saturating_add(1));
+        } else {
+            self.orphans.get_or_insert_with(|| (0, segment.title())).0 += 1;
+            self.suspect_segments = self.empty_segments.len();
+        }
+    }
+
+    /// Reports the samples that the second pass will skip.
+    fn finish(self, omissions: &mut Omissions) -> Catalog {
+        if self.old_samples > 0 {
+            let end = print_rfc3339(self.surroundings.cut_off);
+            note(format_args!(
+                "skipping {} samples of the log from before {end}, where the blocks of in-order samples end",
+                self.old_samples
+            ));
+        }
+        let placeholders = self.placeholders.map_or(0, |ids| ids.len());
+        if placeholders > 0 {
+            note(format_args!(
+                "skipping {placeholders} zeros in the checkpoint, which are the placeholders of an agent"
+            ));
+        }
+
+        if let Some((count, first)) = self.orphans {
+            warn(format_args!(
+                "{count} samples, the first in {first}, belong to no series; Prometheus ignores them too"
+            ));
+        }
+        for title in &self.empty_segments[..self.suspect_segments] {
+            omissions
+                .add(title, "it is empty, and later samples lack the definition of their series".to_owned());
+        }
+        Catalog { has_placeholders: placeholders > 0, ..self.catalog }
     }
 }
 
 /// The state of the second pass.
 struct Collector<'a> {
-    catalog: &'a Catalog,
+    log: &'a Log,
     range: &'a Range<i64>,
+    ids: Ids,
     /// The labels of each series, by its number, if it is selected.
     selected: Vec<Option<&'a Bytes>>,
+    /// The time of the newest in-order sample of each series.
+    newest: Vec<Option<i64>>,
+    /// Number of selected samples that are older than that.
+    discarded: u64,
     sorter: Sorter,
     unsorted_bytes: usize,
-    /// Number of samples whose series is not defined.
-    orphans: u64,
 }
 
-/// The tombstone of a stale series that has moved to a block. It covers only its own id.
-const MOVED: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
+impl Collector<'_> {
+    /// Returns the series to which a sample is added, or `None` if it is skipped.
+    fn admit(&mut self, segment: &SegmentFile, id: u64, time: i64) -> Option<&mut TimeSeries> {
+        let Log { surroundings, catalog, .. } = self.log;
+        let Definition { number, ordinal } = *self.ids.current.get(&id)?;
+        self.selected[number as usize]?;
+        let is_placeholder = catalog.has_placeholders && segment.origin == Origin::Checkpoint;
+        if is_placeholder || surroundings.cuts_off(segment, time) || catalog.moved.contains(&ordinal) {
+            return None;
+        }
+
+        // A server logs a request before it checks the order. An agent sends all that it has logged.
+        let is_selected = self.range.contains(&time);
+        if segment.origin != Origin::OutOfOrder && !catalog.has_placeholders {
+            let newest = &mut self.newest[number as usize];
+            if Some(time) <= *newest {
+                self.discarded += u64::from(is_selected && Some(time) < *newest);
+                return None;
+            }
+            *newest = Some(time);
+        }
+        is_selected.then(|| self.sorter.unsorted.entry(number).or_default())
+    }
+}
 
 impl Visitor for Collector<'_> {
-    fn row(&mut self, id: u64, row: Row) {
-        let has_moved = self.catalog.tombstones.get(&id).is_some_and(|ranges| ranges.contains(&MOVED));
-        if has_moved || !timestamp(&row).is_some_and(|time| self.range.contains(&time)) {
-            return;
-        }
-        let Some(&number) = self.catalog.numbers.get(&id) else {
-            self.orphans += 1;
-            return;
-        };
-        if self.selected[number as usize].is_some() {
-            let series = self.sorter.unsorted.entry(number).or_default();
-            match row {
-                Row::Float(sample) => series.samples.push(sample),
-                Row::Histogram(histogram) => series.histograms.push(*histogram),
-                Row::Series(_) | Row::Tombstone(_) => {}
+    fn row(&mut self, segment: &SegmentFile, id: u64, row: Row) {
+        match row {
+            Row::Series(labels) => {
+                // A segment that was being written can have changed since the first pass.
+                if let Some(number) = self.log.catalog.series.get(labels) {
+                    self.ids.define(id, *number);
+                }
+            }
+            Row::Tombstone(range) if range == MOVED => _ = self.ids.current.remove(&id),
+            Row::Tombstone(_) => {}
+            Row::Float(sample) => {
+                if let Some(series) = self.admit(segment, id, sample.timestamp) {
+                    series.samples.push(sample);
+                }
+            }
+            Row::Histogram(histogram) => {
+                if let Some(series) = self.admit(segment, id, histogram.timestamp) {
+                    series.histograms.push(*histogram);
+                }
             }
         }
     }
@@ -221,21 +245,24 @@ impl Visitor for Collector<'_> {
 
 pub struct Log {
     segments: Segments,
-    /// The time before which in-order samples are in blocks, or have been deleted there.
-    cut_off: i64,
+    surroundings: Surroundings,
     catalog: Catalog,
 }
 
 impl Log {
-    pub fn new(segments: Segments, cut_off: i64, omissions: &mut Omissions) -> Result<Log> {
-        let mut catalog = Catalog::default();
-        if let skipped @ 1.. = segments.scan(cut_off, omissions, &mut catalog)? {
-            let end = common::time::print_rfc3339(cut_off);
-            progress::note(format_args!(
-                "skipping {skipped} samples of the log from before {end}, where the blocks of in-order samples end"
-            ));
-        }
-        Ok(Log { segments, cut_off, catalog })
+    pub fn new(segments: Segments, surroundings: Surroundings, omissions: &mut Omissions) -> Result<Log> {
+        let mut inspector = Inspector {
+            surroundings: &surroundings,
+            catalog: Catalog::default(),
+            ids: Ids::default(),
+            old_samples: 0,
+            placeholders: surroundings.may_be_of_agent.then(HashSet::new),
+            orphans: None,
+            empty_segments: Vec::new(),
+            suspect_segments: 0,
+        };
+        segments.scan(omissions, &mut inspector)?;
+        Ok(Log { catalog: inspector.finish(omissions), segments, surroundings })
     }
 
     /// Returns the time that the samples span, if there are any.
@@ -261,28 +288,31 @@ impl Log {
         {
             selected[*number as usize] = Some(labels);
         }
-        let mut deleted = HashMap::<_, Vec<_>>::new();
-        for (id, ranges) in &catalog.tombstones {
-            deleted
-                .entry(catalog.numbers.get(id).copied())
-                .or_default()
-                .extend(ranges.iter().filter(|one| **one != MOVED));
-        }
 
-        let range = &selection.range;
-        let mut collector =
-            Collector { catalog, range, selected, sorter: Sorter::default(), unsorted_bytes: 0, orphans: 0 };
-        self.segments.scan(self.cut_off, omissions, &mut collector)?;
-        if let orphans @ 1.. = collector.orphans {
-            progress::warn(format_args!(
-                "{orphans} samples of the log belong to no series; Prometheus ignores them too"
+        let mut collector = Collector {
+            log: self,
+            range: &selection.range,
+            ids: Ids::default(),
+            newest: vec![None; selected.len()],
+            selected,
+            discarded: 0,
+            sorter: Sorter::default(),
+            unsorted_bytes: 0,
+        };
+        self.segments.scan(omissions, &mut collector)?;
+        // A server has either rejected these samples, or keeps them in another place.
+        if collector.discarded > 0 && self.surroundings.may_be_of_agent {
+            warn(format_args!(
+                "skipping {} samples of the log that are out of order, as a Prometheus server does; an agent may have sent them to its remote storage",
+                collector.discarded
             ));
         }
 
         for (number, labels) in (0..).zip(collector.selected) {
             let Some(labels) = labels else { continue };
             let mut series = TimeSeries { labels: decode(labels), ..collector.sorter.take(number)? };
-            for range in deleted.get(&Some(number)).into_iter().flatten() {
+            let deleted = [catalog.tombstones.get(&number), self.surroundings.deletions.get(&series.labels)];
+            for range in deleted.into_iter().flatten().flatten() {
                 series.retain(|time| !range.contains(&time));
             }
             series.deduplicate();

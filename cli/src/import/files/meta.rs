@@ -1,13 +1,15 @@
 //! The description of a block, from its `meta.json` and the files beside it.
 
+use super::block::{TOMBSTONES_ADVICE, Tombstones, read_tombstones};
 use super::period;
-use super::store::{Result, Store};
+use super::store::{Error, Result, Store};
 use crate::import::prompb::Label;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub const FILE: &str = "meta.json";
+pub const TOMBSTONES: &str = "tombstones";
 const BYTES_MAX: u64 = 64 << 20;
 const TENANT_LABEL: &str = "__org_id__";
 /// The labels that Mimir and Cortex give to blocks, and not to their series.
@@ -32,6 +34,8 @@ struct Meta {
 #[serde(default, rename_all = "camelCase")]
 struct Stats {
     num_series: u64,
+    num_samples: u64,
+    num_tombstones: usize,
 }
 
 #[derive(Default, Deserialize)]
@@ -60,6 +64,27 @@ struct Downsample {
     resolution: u64,
 }
 
+/// The samples that a block has of its period.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Contents {
+    /// All in-order samples, so the log's copies of them are obsolete.
+    InOrder,
+    /// Late samples, or stale series. The log does not repeat them.
+    Partial,
+    Unknown,
+}
+
+impl Contents {
+    fn of(hints: &[String]) -> Contents {
+        let is_known = |hint: &String| ["from-out-of-order", "from-stale-series"].contains(&hint.as_str());
+        match hints {
+            [] => Contents::InOrder,
+            _ if hints.iter().all(is_known) => Contents::Partial,
+            _ => Contents::Unknown,
+        }
+    }
+}
+
 pub struct Block {
     pub ulid: String,
     pub folder: String,
@@ -67,16 +92,19 @@ pub struct Block {
     pub title: String,
     pub range: Range<i64>,
     pub series_count: u64,
-    /// The external labels.
+    pub sample_count: u64,
+    /// The external labels, and apart from them those of `--replica-label`.
     pub labels: Vec<Label>,
+    pub replica: Vec<Label>,
     pub tenant: Option<String>,
     /// Whether Thanos, Mimir or Cortex manages the block.
     pub is_uploaded: bool,
     pub is_downsampled: bool,
     pub is_deleted: bool,
-    /// Whether the block has all in-order samples of its period.
-    pub is_in_order: bool,
-    pub has_tombstones: bool,
+    pub contents: Contents,
+    has_tombstones: bool,
+    /// Number of deleted intervals, according to the description.
+    pub tombstone_count: usize,
     /// The blocks that this one replaces. In a bucket, one block does not replace its parents: it may be one of several shards.
     pub replaces: Vec<String>,
 }
@@ -118,10 +146,40 @@ impl Block {
             is_uploaded,
             is_downsampled: downsample.resolution > 0,
             is_deleted: deletable || has("deletion-mark.json"),
-            is_in_order: !hints.iter().any(|hint| hint == "from-out-of-order" || hint == "from-stale-series"),
-            has_tombstones: has("tombstones"),
+            contents: Contents::of(&hints),
+            has_tombstones: has(TOMBSTONES),
+            tombstone_count: meta.stats.num_tombstones,
+            sample_count: meta.stats.num_samples,
+            replica: Vec::new(),
             replaces: parents.into_iter().filter(|_| !is_uploaded).map(|parent| parent.ulid).collect(),
         }))
+    }
+
+    /// Returns whether the block was uploaded without its tombstones. Thanos and Mimir then show the deleted samples.
+    pub fn has_lost_tombstones(&self) -> bool {
+        self.is_uploaded && !self.has_tombstones && self.tombstone_count > 0
+    }
+
+    /// Reads the tombstones, and fails if there are fewer than the description counts.
+    pub fn tombstones(&self, store: &Store) -> Result<Tombstones> {
+        let path = format!("{}{TOMBSTONES}", self.folder);
+        let all =
+            if self.has_tombstones { read_tombstones(store.reader(&path)?)? } else { Tombstones::new() };
+
+        let found: usize = all.values().map(Vec::len).sum();
+        if found < self.tombstone_count && !self.has_lost_tombstones() {
+            return Err(Error::Damage(format!(
+                "{path}: {found} of the {} deletions that {FILE} counts were found; {TOMBSTONES_ADVICE}",
+                self.tombstone_count
+            )));
+        }
+        Ok(all)
+    }
+
+    /// Moves the external labels with these names to [`Block::replica`].
+    pub fn split_replica(&mut self, names: &[String]) {
+        let is_replica = |label: &mut Label| names.iter().any(|name| label.name == *name);
+        self.replica = self.labels.extract_if(.., is_replica).collect();
     }
 
     /// Returns whether the source has removed the block.

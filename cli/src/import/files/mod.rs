@@ -7,6 +7,7 @@
 //!
 //! A block can span a month, and stores one series after the other. It is therefore copied in that order instead of by time.
 
+mod advice;
 pub mod block;
 mod group;
 mod input;
@@ -15,11 +16,13 @@ mod log;
 mod meta;
 mod omissions;
 pub mod record;
+mod replicas;
 pub mod segment;
 mod selection;
 mod sorter;
 pub mod store;
 mod survey;
+mod wal;
 
 pub(super) use job::import;
 

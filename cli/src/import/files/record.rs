@@ -26,8 +26,8 @@ pub fn decode(record: &[u8], take: &mut dyn FnMut(u64, Row)) -> Result<(), Strin
         1 | 3 => definitions(input, kind, take),
         2 | 7..=10 => samples(input, kind, take),
         11..=13 => samples_with_start(input, kind, take),
-        // Exemplars, markers of mapped chunks, metadata, and the oldest time of a checkpoint.
-        4..=6 | 14 => Some(()),
+        // Exemplars, markers of mapped chunks, and metadata.
+        4..=6 => Some(()),
         _ => return Err(format!("record type {kind} is not supported")),
     };
     decoded.ok_or_else(|| format!("a record of type {kind} is invalid"))
@@ -93,11 +93,7 @@ fn value(input: &mut Input, kind: u8, timestamp: i64) -> Option<Row<'static>> {
 
 fn histogram(input: &mut Input, is_float: bool) -> Option<Histogram> {
     let mut histogram = Histogram {
-        // "No reset" is not passed on, because the previous sample in the target can be another one.
-        reset_hint: match input.byte()?.into() {
-            hint @ (Histogram::RESET | Histogram::GAUGE) => hint,
-            _ => Histogram::UNKNOWN,
-        },
+        reset_hint: input.byte()?.into(),
         schema: input.signed()?.try_into().ok()?,
         zero_threshold: input.float()?,
         ..Histogram::default()

@@ -2,6 +2,7 @@
 
 use crate::import::prompb::{Label, Matcher};
 use go_regex::Anchored;
+use prost::bytes::Bytes;
 use std::ops::Range;
 
 pub struct Selection {
@@ -26,6 +27,11 @@ impl Selection {
     /// Returns whether a series with these `labels` and any further ones can be selected.
     pub fn may_have_series(&self, labels: &[Label]) -> bool {
         self.matches(labels, None)
+    }
+
+    /// Returns whether only series with a label of this name are selected.
+    pub fn requires(&self, name: &Bytes) -> bool {
+        !self.may_have_series(&[Label { name: name.clone(), value: Bytes::new() }])
     }
 
     /// Returns the selected part of `range`, if any.

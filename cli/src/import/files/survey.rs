@@ -1,20 +1,20 @@
-//! Finds the blocks and logs of a source, decides which of them count, and describes them.
+//! Finds the blocks and logs of a source, and decides which of them count.
 
+use super::advice::{self, describe};
+use super::block::{Deletions, Index, read_tombstones};
 use super::group::Group;
-use super::log::{Log, Segments};
-use super::meta::{self, Block, is_block};
+use super::log::{Log, Surroundings};
+use super::meta::{self, Block, Contents, is_block};
 use super::omissions::Omissions;
 use super::period;
 use super::selection::Selection;
-use super::store::{Error, Store};
+use super::store::{self, Error, Store};
+use super::wal::Segments;
 use crate::import::Options;
-use crate::import::copier::relabel;
 use crate::import::progress::{StatusLine, note, warn};
-use crate::import::prompb::{Label, series_name};
 use crate::table;
 use anyhow::{Result, bail, ensure};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeSet;
 
 /// Folders that are no tenants.
 const RESERVED: [&str; 9] = [
@@ -28,10 +28,6 @@ const RESERVED: [&str; 9] = [
     "markers/",
     "__mimir_cluster/",
 ];
-/// Longest gap between blocks that is not shown. A block begins with its first sample.
-const HIDDEN_GAP_MS: i64 = 3_600_000;
-/// Maximum number of periods that are shown for a label set.
-const PERIODS_MAX: usize = 4;
 
 pub struct Survey {
     /// The selected blocks, oldest first.
@@ -48,9 +44,14 @@ impl Survey {
     ) -> Result<Survey> {
         let root = choose_root(store, options, omissions)?;
         // A running Prometheus writes a block before it truncates its log, so this order misses nothing.
-        let segments = Segments::open(store, &root, &store.list(&root)?, omissions)?;
-        let (downsampled, mut blocks): (Vec<_>, Vec<_>) =
-            list_blocks(store, &root, omissions)?.into_iter().partition(|block| block.is_downsampled);
+        let names = store.list(&root)?;
+        let segments = Segments::open(store, &root, &names, omissions)?;
+        let listing = list_blocks(store, &root, omissions)?;
+        let has_log = !segments.is_empty();
+        let surroundings = listing.surroundings(store, &names, has_log, omissions)?;
+
+        let (mut downsampled, mut blocks): (Vec<_>, Vec<_>) =
+            listing.blocks.into_iter().partition(|block| block.is_downsampled);
         let tenants = BTreeSet::from_iter(blocks.iter().filter_map(|block| block.tenant.as_deref()));
         ensure!(
             tenants.len() <= 1,
@@ -58,9 +59,7 @@ impl Survey {
         );
         describe(&blocks, &tenants.first().map_or(String::new(), |name| format!(" of the tenant {name}")));
 
-        let has_log = !segments.is_empty();
-        let cut_off = blocks.iter().filter(|block| block.is_in_order).map(|block| block.range.end).max();
-        let log = Log::new(segments, cut_off.unwrap_or(i64::MIN), omissions)?;
+        let log = Log::new(segments, surroundings, omissions)?;
         if let Some(range) = log.range() {
             note(format_args!(
                 "found a write-ahead log with {} series: {}",
@@ -79,13 +78,78 @@ impl Survey {
             ));
         }
 
-        report_downsampled(&downsampled, &blocks, selection, omissions);
+        for name in &options.replica_labels {
+            if !blocks.iter().flat_map(|block| &block.labels).any(|label| label.name == *name) {
+                warn(format_args!("--replica-label has no effect: no block has the external label `{name}`"));
+            }
+        }
+        blocks
+            .iter_mut()
+            .chain(&mut downsampled)
+            .for_each(|block| block.split_replica(&options.replica_labels));
+
+        advice::report_downsampled(&downsampled, &blocks, selection, omissions);
+        advice::report_selection(&blocks, selection);
         blocks.retain(|block| {
             selection.may_have_series(&block.labels) && selection.clip(&block.range).is_some()
         });
-        advise_on_replicas(&blocks, &options.labels);
+        for block in blocks.iter().filter(|block| block.has_lost_tombstones()) {
+            warn(format_args!(
+                "{} was uploaded without its tombstones, so it still has deleted samples",
+                block.title
+            ));
+        }
+        advice::advise_on_replicas(&blocks, &options.labels);
         Ok(Survey { groups: Group::all(blocks), log })
     }
+}
+
+/// The blocks of a folder.
+struct Listing {
+    blocks: Vec<Block>,
+    /// The folders of the blocks whose description cannot be read.
+    unreadable: Vec<String>,
+}
+
+impl Listing {
+    /// Returns what the blocks and the other entries of the folder, `names`, mean for its logs.
+    fn surroundings(
+        &self,
+        store: &Store,
+        names: &[String],
+        has_log: bool,
+        omissions: &mut Omissions,
+    ) -> Result<Surroundings> {
+        let with = |contents| self.blocks.iter().filter(move |block| block.contents == contents);
+        let cut_off = with(Contents::InOrder).map(|block| block.range.end).max().unwrap_or(i64::MIN);
+
+        // These blocks cannot cut the log off, but it may still have the samples that were deleted in them.
+        let mut deletions = Deletions::new();
+        let unknown =
+            with(Contents::Unknown).filter(|block| block.range.end > cut_off).map(|block| &block.folder);
+        for folder in unknown.chain(&self.unreadable).filter(|_| has_log) {
+            omissions
+                .tolerate(&format!("the block {folder}"), read_deletions(store, folder, &mut deletions))?;
+        }
+        if let Some(folder) = self.unreadable.first().filter(|_| has_log) {
+            warn(format_args!(
+                "the period of {folder} is unknown, so samples that were deleted and cleaned there may come back from the log"
+            ));
+        }
+
+        let is_of_server =
+            |name: &String| is_block(name) || ["wbl/", "chunks_head/"].contains(&name.as_str());
+        Ok(Surroundings { cut_off, deletions, may_be_of_agent: !names.iter().any(is_of_server) })
+    }
+}
+
+/// Adds the tombstones of the block in `folder` to `deletions`.
+fn read_deletions(store: &Store, folder: &str, deletions: &mut Deletions) -> store::Result<()> {
+    let open = |name| store.reader(&format!("{folder}{name}"));
+    if !store.list(folder)?.iter().any(|name| name == meta::TOMBSTONES) {
+        return Ok(());
+    }
+    Index::open(open("index")?)?.resolve(read_tombstones(open(meta::TOMBSTONES)?)?, deletions)
 }
 
 fn has_data(names: &[String]) -> bool {
@@ -136,7 +200,7 @@ fn choose_root(store: &Store, options: &Options, omissions: &mut Omissions) -> R
         }
         _ => {
             for tenant in &tenants {
-                describe(&list_blocks(store, tenant, omissions)?, &format!(" in {tenant}"));
+                describe(&list_blocks(store, tenant, omissions)?.blocks, &format!(" in {tenant}"));
             }
             let names = Vec::from_iter(tenants.iter().map(|name| name.trim_end_matches('/'))).join(", ");
             bail!(
@@ -160,7 +224,7 @@ fn block_folders(store: &Store, root: &str) -> Result<Vec<String>> {
 }
 
 /// Returns the blocks in `root`, except for those that are deleted or replaced.
-fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<Vec<Block>> {
+fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<Listing> {
     // A compactor completes a block before it marks the parents. So marks are read first, and blocks from old to new,
     // until no more appear.
     let has_markers = store.list(root)?.iter().any(|name| name == "markers/");
@@ -168,6 +232,7 @@ fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<V
 
     let mut blocks = Vec::new();
     let mut partial = Vec::new();
+    let mut unreadable = Vec::new();
     let mut status = StatusLine::default();
     let mut seen = BTreeSet::new();
     loop {
@@ -181,7 +246,7 @@ fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<V
             match omissions.tolerate(&format!("the block {folder}"), Block::read(store, folder))? {
                 Some(Some(block)) => blocks.push(block),
                 Some(None) => partial.push(folder.clone()),
-                None => {}
+                None => unreadable.push(folder.clone()),
             }
         }
     }
@@ -196,6 +261,7 @@ fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<V
             ));
         } else {
             omissions.add(&format!("the block {folder}"), format!("{} is missing", meta::FILE));
+            unreadable.push(folder);
         }
     }
 
@@ -216,105 +282,5 @@ fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<V
             table::counted(skipped as u64, "block", "blocks")
         ));
     }
-    Ok(blocks)
-}
-
-/// Returns the time that the blocks of each label set cover, without gaps of up to `gap_ms`.
-fn periods(blocks: &[Block], gap_ms: i64) -> BTreeMap<&[Label], Vec<Range<i64>>> {
-    let mut sorted = Vec::from_iter(blocks);
-    sorted.sort_by_key(|block| block.range.start);
-    let mut all = BTreeMap::<&[Label], Vec<Range<i64>>>::new();
-    for Block { labels, range, .. } in sorted {
-        let periods = all.entry(labels).or_default();
-        match periods.last_mut() {
-            Some(last) if range.start <= last.end.saturating_add(gap_ms) => {
-                last.end = last.end.max(range.end)
-            }
-            _ => periods.push(range.clone()),
-        }
-    }
-    all
-}
-
-fn with_labels(labels: &[Label]) -> String {
-    if labels.is_empty() { String::new() } else { format!(" with the labels {}", series_name(labels)) }
-}
-
-fn describe(blocks: &[Block], owner: &str) {
-    for (labels, periods) in periods(blocks, HIDDEN_GAP_MS) {
-        let count = blocks.iter().filter(|block| block.labels == labels).count();
-        let times = match &periods[..] {
-            [first, .., last] if periods.len() > PERIODS_MAX => {
-                format!("{}, with {} gaps", period(&(first.start..last.end)), periods.len() - 1)
-            }
-            _ => Vec::from_iter(periods.iter().map(period)).join(", "),
-        };
-        note(format_args!(
-            "found {}{owner}{}: {times}",
-            table::counted(count as u64, "block", "blocks"),
-            with_labels(labels)
-        ));
-    }
-}
-
-/// Reports the selected periods that only `downsampled` blocks cover.
-fn report_downsampled(
-    downsampled: &[Block],
-    raw: &[Block],
-    selection: &Selection,
-    omissions: &mut Omissions,
-) {
-    // A downsampled block also covers the pauses between the blocks that it was made from.
-    let raw = periods(raw, HIDDEN_GAP_MS);
-    for (labels, mut lacking) in periods(downsampled, HIDDEN_GAP_MS) {
-        for covered in raw.get(labels).into_iter().flatten() {
-            let around = |one: &Range<i64>| {
-                [one.start..one.end.min(covered.start), one.start.max(covered.end)..one.end]
-            };
-            lacking = lacking.iter().flat_map(around).filter(|part| !part.is_empty()).collect();
-        }
-        for range in
-            lacking.iter().filter_map(|one| selection.clip(one)).filter(|_| selection.may_have_series(labels))
-        {
-            omissions.add(
-                &format!("{}{}", period(&range), with_labels(labels)),
-                "it exists only downsampled; keep Thanos for that period, and exclude it with --start"
-                    .to_owned(),
-            );
-        }
-    }
-}
-
-/// Points out label sets that cover the same time. Only the user knows whether they are replicas.
-fn advise_on_replicas(blocks: &[Block], changes: &[Label]) {
-    let streams = Vec::from_iter(periods(blocks, 0));
-    let changed = |labels: &[Label]| {
-        let mut labels = labels.to_vec();
-        relabel(&mut labels, changes);
-        labels
-    };
-    let mut differing = BTreeSet::new();
-    let mut merged = None;
-    for (index, (labels, own)) in streams.iter().enumerate() {
-        let overlaps =
-            |other: &Range<i64>| own.iter().any(|one| one.start < other.end && other.start < one.end);
-        for (other, _) in streams[..index].iter().filter(|(_, periods)| periods.iter().any(overlaps)) {
-            let [first, second] = [other, labels].map(|labels| BTreeSet::from_iter(changed(labels)));
-            differing.extend(first.symmetric_difference(&second).map(|label| label.name.clone()));
-            if first == second {
-                merged.get_or_insert([other, labels].map(|labels| series_name(labels)));
-            }
-        }
-    }
-
-    if let Some([first, second]) = merged {
-        warn(format_args!(
-            "--label merges {first} and {second}, which cover the same time. Unless they are exact copies, their samples alternate and counters seem to reset; select one with --match"
-        ));
-    } else if !differing.is_empty() {
-        let names = Vec::from_iter(differing.iter().map(|name| String::from_utf8_lossy(name))).join("`, `");
-        note(format_args!(
-            "note: label sets of the same time differ in `{names}`, and all are kept. If such a label tells replicas apart, sums count each replica; to copy one without the label, add --match '{{NAME=\"VALUE\"}}' --label NAME="
-        ));
-    }
+    Ok(Listing { blocks, unreadable })
 }

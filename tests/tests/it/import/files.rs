@@ -139,7 +139,7 @@ fn bucket_gives_the_recorded_answers() {
     }
     let mut import = command(fixture.dir.path(), &format!("{BUCKET}/old"), fixture.target.client.url(), &[]);
     let text = ends_with(0, import.envs(s3.environment()));
-    assert_contains(&text, &["replica=\"b\"", "differ in `cluster`, `replica`", "--label NAME="]);
+    assert_contains(&text, &["replica=\"b\"", "differ in `cluster`, `replica`", "--replica-label NAME"]);
     fixture.assert_recorded_answers();
 }
 

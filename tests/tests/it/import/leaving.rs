@@ -67,3 +67,29 @@ fn export_that_omits_histograms_says_so() {
     assert_contains(&warning("%7Bjob!=%22%22%7D").unwrap(), &["leaves out any native histograms"]);
     assert_eq!(warning(&format!("up&end={}", (recent_window() - 5 * DAY_MS) / 1000)), None);
 }
+
+#[test]
+#[ignore = "needs victoria-metrics"]
+fn rounding_and_converted_histograms_of_victoria_metrics_are_no_differences() {
+    let dir = temporary();
+    let node = start(&dir, "node", &[]);
+    let victoria = peers::victoria_metrics(dir.path());
+    let time = recent_window();
+    let odd = [0.0, -1.5, 1.0 / 3.0, 2f64.powi(53), 1e-300, 1e300, f64::INFINITY, f64::NEG_INFINITY, STALE];
+    let own_series = |(index, value): (usize, f64)| {
+        Series::named("größe.mit Punkt", "a.b", &index.to_string()).sample(time, value)
+    };
+    write(&node.client, &Vec::from_iter(odd.into_iter().enumerate().map(own_series)));
+    write(
+        &node.client,
+        &[Series::named("wide", "job", "a").sample(time, 2.5e9).sample(time + 1_000, 1.0 / 30.0)],
+    );
+
+    // Current releases write this series for a native histogram. Debian's does not.
+    let buckets = Buckets::default();
+    write(&node.client, &[Series::named("wait", "job", "a").histogram(histogram(time, &buckets))]);
+    write(&victoria.client, &[Series::named("wait_sum", "job", "a").sample(time, buckets.sum)]);
+
+    let text = succeeds(dir.path(), node.client.url(), victoria.client.url(), &["--start=now-1d"]);
+    assert_contains(&text, &["in target  12 of them"]);
+}
