@@ -54,6 +54,8 @@ fn full_cluster_warns_before_a_loss_and_is_not_overfilled_by_it() {
         let mut held = status["nodes"].as_array().into_iter().flatten().map(|node| node["shards"].as_u64());
         status["summary"].to_string().contains("add 1 node in zone c")
             && status["shards"]["moving"] == 0
+            // Nothing moves between two batches either.
+            && status["moves"]["copies"] == status["headroom"]["copies_without_room"]
             && held.any(|shards| shards > Some(32))
     });
 
