@@ -220,6 +220,10 @@ pub fn printable(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn over_a_limit(sender: Client) -> Refused<'static> {
+        Refused { cause: Cause::Limit, namespace: None, id: None, sender, route: "", error: "" }
+    }
+
     #[test]
     fn refusals_are_lasting_while_they_recur_on_any_nodes() {
         let is_lasting = |parts: &[[u64; 3]]| {
@@ -245,15 +249,7 @@ mod tests {
         let mut lasting = Vec::new();
         for pause_s in [0, 5, 5, 5, 5, 90] {
             tokio::time::advance(Duration::from_secs(pause_s)).await;
-            let sender = Client::default();
-            refusals.record(Refused {
-                cause: Cause::Limit,
-                namespace: None,
-                id: None,
-                sender,
-                route: "",
-                error: "",
-            });
+            refusals.record(over_a_limit(Client::default()));
             lasting.push(combine(refusals.list())[0].lasting);
         }
         assert_eq!(lasting, [false, false, false, false, true, false]);
@@ -265,14 +261,7 @@ mod tests {
         let mut marks = Vec::new();
         for (address, blocked) in [("mended", true), ("other", false), ("other", false)] {
             let sender = Client { address: address.into(), blocked, ..Client::default() };
-            refusals.record(Refused {
-                cause: Cause::Limit,
-                namespace: None,
-                id: None,
-                sender,
-                route: "",
-                error: "",
-            });
+            refusals.record(over_a_limit(sender));
             marks.push(combine(refusals.list())[0].senders.iter().any(|sender| sender.blocked));
             tokio::time::advance(Duration::from_secs(40)).await;
         }

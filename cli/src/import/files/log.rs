@@ -26,7 +26,7 @@ const SORTED_BYTES_PER_SERIES: usize = 128;
 /// The tombstone of a stale series that has moved to a block. It ends the definition of its id.
 const MOVED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
-/// What the rest of a folder says about its logs.
+/// The properties of a folder that affect the replay of its logs.
 pub struct Surroundings {
     /// The time before which in-order samples are in blocks, or have been deleted there.
     pub cut_off: i64,

@@ -1,4 +1,4 @@
-//! What the clients of Prometheus 3.14 and of M3 find after a migration.
+//! Tests of compatibility with the clients of Prometheus 3.14 and of M3.
 
 use super::layout::minutes;
 use super::*;
