@@ -152,6 +152,8 @@ pub struct ClusterStatus {
     pub gaps: Vec<crate::Gap>,
     #[serde(default)]
     pub backups: crate::Backups,
+    /// The problems of all nodes that answer, most severe first. Older nodes omit it.
+    pub problems: Option<Vec<crate::Problem>>,
     /// The conditions, rejections and suggestions of all nodes that answer.
     #[serde(default)]
     pub notices: Vec<Notice>,

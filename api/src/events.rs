@@ -50,6 +50,8 @@ words! {
 pub struct Events {
     /// The most recent events since the responding node started, oldest first.
     pub events: Vec<Event>,
+    /// The most recent acts of administrators at any node, oldest first. They outlast restarts.
+    pub acts: Vec<crate::Act>,
 }
 
 /// A change in the cluster.

@@ -5,6 +5,7 @@
 //! unless decisions depend on them, and parse unknown enum values as `Unknown`. Requests reject unknown fields, so that
 //! a misspelled `dry_run` cannot change anything.
 
+mod acts;
 mod autopilot;
 mod backups;
 mod cardinality;
@@ -17,6 +18,7 @@ mod loss;
 mod namespaces;
 mod node;
 mod placement;
+mod problems;
 mod queries;
 mod rollups;
 mod rules;
@@ -27,6 +29,7 @@ mod usage;
 mod user;
 mod words;
 
+pub use acts::*;
 pub use autopilot::*;
 pub use backups::*;
 pub use cardinality::*;
@@ -39,6 +42,7 @@ pub use loss::*;
 pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
+pub use problems::*;
 pub use queries::*;
 pub use rollups::*;
 pub use rules::*;

@@ -71,9 +71,12 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,
     pub clock: Clock,
+    /// Present if the request has `cluster=true`, and the node has opened its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_status: Option<Box<crate::ClusterStatus>>,
 }
 
-/// A problem on a node that needs attention.
+/// The [problems](crate::Problem) of one kind on a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -19,6 +19,7 @@ fn schema() -> String {
         generator.subschema_for::<OperationRequest>(),
         generator.subschema_for::<Placement>(),
         generator.subschema_for::<PlanAnswer>(),
+        generator.subschema_for::<Problems>(),
         generator.subschema_for::<Queries>(),
         generator.subschema_for::<Tenancy>(),
         generator.subschema_for::<Throttle>(),

@@ -23,6 +23,8 @@ words! {
         Limit = "limit",
         /// Some samples were rejected, and the others were stored.
         Samples = "samples",
+        /// The sender has to wait for its namespace's rate, and loses nothing meanwhile. Only a problem lists this cause.
+        Throttled = "throttled",
     }
 }
 
@@ -34,6 +36,8 @@ pub struct Senders {
     /// The refusals of the last five minutes, lasting ones first.
     pub refused: Vec<Refusal>,
     pub silent: Vec<Silence>,
+    /// The limits for which senders have to wait.
+    pub throttled: Vec<crate::Problem>,
 }
 
 /// The recent refusals with one cause in one namespace.
@@ -104,6 +108,21 @@ impl fmt::Display for Client {
         } else {
             ""
         })
+    }
+}
+
+impl Refusal {
+    /// Describes the consequence for the senders.
+    pub fn effect(&self) -> &'static str {
+        match self.cause {
+            RefusalCause::Handshake => "TLS handshakes fail",
+            RefusalCause::Samples => "some samples are rejected",
+            RefusalCause::Throttled => "writes have to wait",
+            _ if self.senders.iter().any(|sender| sender.blocked) => {
+                "writes are refused, and a sender is blocked"
+            }
+            _ => "writes are refused, and their samples are lost",
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 macro_rules! words {
     (#[doc = $doc:literal] $name:ident { $(#[doc = $about:literal] $variant:ident = $word:literal,)+ }) => {
         #[doc = $doc]
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         pub enum $name {
             $(#[doc = $about] #[serde(rename = $word)] $variant,)+
@@ -15,6 +15,9 @@ macro_rules! words {
         }
 
         impl $name {
+            /// All values except `Unknown`.
+            pub const ALL: &[$name] = &[$($name::$variant,)+];
+
             /// Returns the JSON string.
             pub fn word(self) -> &'static str {
                 match self {

@@ -119,16 +119,13 @@ pub fn summary(cluster: &ClusterStatus) -> String {
     shorten_ids(&cluster.summary, &short_names(cluster))
 }
 
-/// Prints whether the data is safe, followed by the nodes and any work in progress.
-pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
+/// Prints whether the data is safe, followed by the problems, the nodes and any work in progress.
+pub fn print_summary(cluster: &ClusterStatus, problems: &[api::Problem]) -> anyhow::Result<()> {
     println!("{}: {}", verdict(cluster), summary(cluster));
-    println!("{}", crate::senders::describe(&cluster.senders));
+    println!("{}", crate::problems::describe(problems, &short_names(cluster)));
     print_nodes(cluster)?;
     for (name, why) in reasons(cluster) {
         println!("node {name} {why}");
-    }
-    for (names, notice) in notices_elsewhere(cluster) {
-        println!("{} on {names}: {}", notice.kind, notice.text);
     }
     for line in snapshots(cluster) {
         println!("{line}");
@@ -143,13 +140,6 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
         println!("{work}");
     }
     Ok(())
-}
-
-/// Returns the notices that the responding node does not report itself, each after the short names of its nodes.
-fn notices_elsewhere(cluster: &ClusterStatus) -> Vec<(String, &api::Notice)> {
-    let names = short_names(cluster);
-    let elsewhere = cluster.notices.iter().filter(|notice| !notice.nodes.contains(&cluster.me));
-    elsewhere.map(|notice| (shorten_ids(&notice.nodes.join(", "), &names), notice)).collect()
 }
 
 /// Returns a line for each node that has snapshots.

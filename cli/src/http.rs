@@ -13,6 +13,11 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for status requests, which a node serves from memory even when it is busy.
 const TIMEOUT_STATUS: Duration = Duration::from_secs(10);
 
+/// The error for valid credentials that may not make a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Forbidden(String);
+
 /// Encodes a name for use in a path.
 pub fn encode(name: &str) -> String {
     form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
@@ -108,7 +113,15 @@ pub fn exchange(
             }
             _ => "",
         };
-        bail!("{} ({kind}, HTTP {}){fix}", body["error"].as_str().unwrap_or("unknown"), status.as_u16());
+        let message = format!(
+            "{} ({kind}, HTTP {}){fix}",
+            body["error"].as_str().unwrap_or("unknown"),
+            status.as_u16()
+        );
+        return Err(match kind {
+            "forbidden" => Forbidden(message).into(),
+            _ => anyhow::Error::msg(message),
+        });
     }
     Ok(body["data"].take())
 }

@@ -20,14 +20,15 @@ mod node_names;
 mod ns;
 mod operation;
 pub mod output;
+mod problems;
 pub mod profile;
 pub mod query;
 mod relabel;
 pub mod rules;
-mod senders;
 mod snapshot;
 mod status;
 pub mod table;
+mod team;
 mod tls;
 pub mod tsdb;
 mod usage;
@@ -50,16 +51,25 @@ pub enum Command {
     /// Run PromQL queries, and list series and labels.
     #[command(subcommand)]
     Query(QueryCommand),
-    /// Show whether the data is safe, and the status of the cluster and of one node.
+    /// Show whether the data is safe, all problems, and the status of the cluster and of one node.
     Status {
         /// Print only the verdict, and exit with its code: 0 safe, 3 as configured, 4 one node, 5 degraded, 6 read-only, 7 unavailable, 8 starting, 9 waiting. 1 means that the node gave no verdict
         #[arg(long, conflicts_with = "output")]
         check: bool,
+        /// Show only the limits, use and problems of this namespace, as its team sees them
+        #[arg(short, long, value_name = "NAME", conflicts_with = "check")]
+        namespace: Option<String>,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Show the cluster's history since the node started: joins, failures, leader changes, jobs and verdicts.
-    Events(Remote),
+    /// Show the cluster's history: the acts of administrators, and joins, failures, jobs and verdicts since the node started.
+    Events {
+        /// Show only the acts of administrators
+        #[arg(long)]
+        acts: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
     /// Show nodes and shard placement; add, drain, remove and replace nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -111,9 +121,10 @@ pub fn run(command: Command, services: &import::Services) -> anyhow::Result<Exit
     let outcome = match command {
         Command::Demo { keep } => demo::run(keep),
         Command::Query(command) => query::run(command),
-        Command::Status { check: true, remote } => return check::run(&remote.url),
-        Command::Status { check: false, remote } => status::run(&remote),
-        Command::Events(remote) => events::run(&remote),
+        Command::Status { check: true, remote, .. } => return check::run(&remote.url),
+        Command::Status { namespace: None, remote, .. } => status::run(&remote),
+        Command::Status { namespace, remote, .. } => team::run(&remote, namespace),
+        Command::Events { acts, remote } => events::run(&remote, acts),
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
         Command::Import(options) => import::run(&options, services),

@@ -117,6 +117,16 @@ impl Profile {
         profile.located(path)
     }
 
+    /// Returns the settings for a server with its own authority, or one that needs a token. Each request reads the files.
+    pub fn of_files(ca_file: Option<&Path>, bearer_token_file: Option<&Path>) -> Profile {
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        Profile {
+            ca_file: ca_file.map(text),
+            bearer_token_file: bearer_token_file.map(text),
+            ..Profile::default()
+        }
+    }
+
     /// Completes the settings that were parsed from `file`.
     fn located(mut self, file: &Path) -> Result<Profile> {
         for (key, own, nested) in [

@@ -2,7 +2,7 @@
 
 use crate::args::Remote;
 use crate::output::{Output, print_json, read};
-use crate::{cluster, http, table};
+use crate::{cluster, http, problems, table, team};
 use serde_json::Value;
 
 /// Describes the use of the memory budget. Returns `None` for a node of a release without one.
@@ -23,11 +23,19 @@ fn summaries(api::SummaryDays { done, due, unflushed }: api::SummaryDays) -> Str
 }
 
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
-    let mut data = http::status(&remote.url, "/api/v1/status/node")?;
+    let mut data = match http::status(&remote.url, "/api/v1/status/node?cluster=true") {
+        Err(error) if error.is::<http::Forbidden>() && team::is_bound(remote) => {
+            return team::run(remote, None);
+        }
+        data => data?,
+    };
+    let included = data.as_object_mut().and_then(|fields| fields.remove("clusterStatus"));
     let node: api::NodeStatus = read(&data)?;
-    // A node that is starting or waiting to join has no cluster status yet.
     let cluster = match node.state {
+        // A node that is starting or waiting to join has no cluster status yet.
         api::Phase::Starting | api::Phase::Waiting => None,
+        _ if included.is_some() => included,
+        // Older nodes do not include it.
         _ => Some(http::status(&remote.url, "/api/v1/status/cluster")?),
     };
     if remote.output == Output::Json {
@@ -37,9 +45,13 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         return print_json(&data);
     }
     let cluster: Option<api::ClusterStatus> = cluster.as_ref().map(read).transpose()?;
+    let problems = problems::of(&node, cluster.as_ref());
     match &cluster {
-        Some(cluster) => cluster::print_summary(cluster)?,
-        None => println!("{}: {}\n", node.state.word().to_uppercase(), node.reason),
+        Some(cluster) => cluster::print_summary(cluster, &problems)?,
+        None => {
+            println!("{}: {}", node.state.word().to_uppercase(), node.reason);
+            println!("{}", problems::describe(&problems, &Default::default()));
+        }
     }
     let durability = match node.durability.as_str() {
         "interval" => "interval (acknowledged before the fsync: a power cut can lose 200 ms)",
@@ -71,23 +83,6 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         rows.extend(storage.summary_days.map(|days| ("summaries", summaries(days))));
         rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
     }
-    rows.extend(node.explosion.map(|api::Explosion { metric, label, series, namespace }| {
-        let metric =
-            namespace.map_or(metric.clone(), |namespace| format!("{metric} in the namespace {namespace}"));
-        (
-            "explosion",
-            format!("{metric} has {series} series and grows by its label {label}; new ones are refused"),
-        )
-    }));
-    rows.extend(node.suggestion.map(|text| ("suggestion", text)));
-    rows.extend(node.rejections.map(|text| ("rejections", text)));
-    let mut rows: Vec<Vec<String>> =
-        rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
-    // Each damaged location already has its own row, and the summary describes the gaps and the refusals.
-    let conditions = node
-        .conditions
-        .into_iter()
-        .filter(|found| !["damage", "gap", "writes_refused"].contains(&found.condition.as_str()));
-    rows.extend(conditions.map(|found| vec![found.condition, found.text]));
+    let rows = Vec::from_iter(rows.into_iter().map(|(key, value)| vec![key.to_string(), value]));
     Ok(table::print(&["NODE", &remote.url], &rows)?)
 }

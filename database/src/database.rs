@@ -1,7 +1,6 @@
 //! The facade: connects the components, and starts their background work.
 
 use crate::admin::{Cluster, Deletions, LocalNode, Namespaces};
-use crate::conditions::{self, Condition, Conditions};
 use crate::lifecycle::{Chore, Retention, Workers};
 use crate::namespace::Catalog;
 use crate::read::Queries;
@@ -9,7 +8,6 @@ use crate::resources::{Environment, Resources};
 use crate::usage::Usage;
 use crate::write::{PairDetector, Pairs, Pipeline, SeriesLimiter};
 use cluster_node::Node;
-use model::Replica;
 use std::sync::Arc;
 use storage::Engine;
 
@@ -92,26 +90,5 @@ impl Database {
             drop(tasks);
             usage.save_reads().await;
         }
-    }
-
-    /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
-    pub fn conditions(&self) -> Conditions {
-        let all = [
-            (Condition::ReadOnly, self.env.engine.read_only()),
-            (Condition::Sick, self.cluster.sickness()),
-            (Condition::RetentionShortened, self.retention.condition()),
-            (Condition::Damage, conditions::damage(&self.env.engine.damage())),
-            (Condition::Gap, cluster_core::safety::gaps(&self.env.cluster.view())),
-            (Condition::SeriesLimit, self.writes.series.condition()),
-            (Condition::WorkRestarted, self.env.resources.supervisor.message()),
-            (Condition::BackupOverdue, self.cluster.overdue_backup()),
-            (Condition::BackupFailing, self.cluster.failing_backup()),
-            (Condition::BackupMissing, self.cluster.missing_backup()),
-            (Condition::MetadataLimit, self.retention.metadata_limit()),
-            (Condition::RollupsFailing, self.retention.failing_rollups()),
-            (Condition::SettingsMissing, self.local.missing_settings()),
-            (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
-        ];
-        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
     }
 }

@@ -8,11 +8,11 @@
 //! bypass a [`Scope`] or a limit.
 
 mod admin;
-pub mod conditions;
 mod database;
 mod error;
 mod lifecycle;
 pub mod namespace;
+mod problems;
 mod read;
 mod resources;
 mod usage;

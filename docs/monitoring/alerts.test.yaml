@@ -20,7 +20,7 @@ tests:
           - { labels: '{alertname="SarsenNeverScraped", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_sender_refusals_lasting{cause="credentials"}', values: '1x7' }
+      - { series: 'sarsen_problem{kind="writes_refused", severity="critical", reason="role", namespace="a"}', values: '1x7' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 7m
@@ -36,7 +36,7 @@ tests:
           - { labels: '{alertname="SarsenRefusalsRecur", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_sender_refusals_lasting{cause="handshake"}', values: '1x12' }
+      - { series: 'sarsen_problem{kind="handshakes_failing", severity="warning"}', values: '1x12' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 12m
@@ -44,7 +44,7 @@ tests:
           - { labels: '{alertname="SarsenHandshakesFailing", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_sender_silence_seconds{namespace="default"}', values: '61+60x7' }
+      - { series: 'sarsen_problem{kind="senders_silent", namespace="default"}', values: '1x7' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 7m
@@ -125,6 +125,14 @@ tests:
           - { labels: '{alertname="SarsenCondition", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_problem{kind="throttled", severity="warning", namespace="a"}', values: '1x7' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SarsenNamespaceCondition", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_storage_damage', values: '1x62' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
@@ -167,7 +175,7 @@ tests:
           - { labels: '{alertname="SarsenRequestsFailing", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_ingest_rejected_samples_total', values: '0+9x17' }
+      - { series: 'sarsen_problem{kind="samples_rejected", reason="too_old", namespace="a"}', values: '1x17' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 17m
@@ -248,7 +256,7 @@ tests:
           - { labels: '{alertname="SarsenAlertsUndelivered", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_rule_evaluation_failures_total', values: '0+9x17' }
+      - { series: 'sarsen_problem{kind="rules_failing", namespace="a"}', values: '1x17' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 17m

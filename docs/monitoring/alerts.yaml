@@ -19,12 +19,12 @@ groups:
           summary: "No scrape of this target has succeeded, so its other alerts cannot fire. Check the job's scheme, CA certificate and token."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenneverscraped
       - alert: SarsenWritesRefused
-        expr: 'max by (job, cause) (sarsen_sender_refusals_lasting{cause!~"handshake|samples"}) > 0'
+        expr: 'max by (job, reason, namespace, exported_namespace) (sarsen_problem{kind=~"writes_refused|series_limit|explosion|series_max", severity="critical"}) > 0'
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "Senders drop their data, because their writes are refused: {{ $labels.cause }}. `sarsen status` names them and the fix."
+          summary: "Senders drop their data, because their writes are refused: {{ $labels.reason }}. `sarsen status` names them and the fix."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenwritesrefused
       - alert: SarsenRefusalsRecur
         expr: 'sum by (job, cause) (increase(sarsen_sender_refusals_total{cause!="handshake"}[70m])) > 0 unless max by (job, cause) (max_over_time(sarsen_sender_refusals_lasting[70m])) > 0'
@@ -35,7 +35,7 @@ groups:
           summary: "A sender that writes rarely keeps losing data: {{ $labels.cause }}. The nodes' logs name it."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenrefusalsrecur
       - alert: SarsenHandshakesFailing
-        expr: 'max by (job) (sarsen_sender_refusals_lasting{cause="handshake"}) > 0'
+        expr: 'max by (job) (sarsen_problem{kind="handshakes_failing", severity="warning"}) > 0'
         for: 10m
         labels:
           severity: warning
@@ -43,7 +43,7 @@ groups:
           summary: "Clients keep failing to connect with TLS. `sarsen status` names them and the cause."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenhandshakesfailing
       - alert: SarsenSendersStopped
-        expr: 'max by (job, namespace, exported_namespace) (sarsen_sender_silence_seconds) > 0'
+        expr: 'max by (job, namespace, exported_namespace) (sarsen_problem{kind="senders_silent"}) > 0'
         for: 5m
         labels:
           severity: warning
@@ -115,13 +115,21 @@ groups:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenreadonly
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|sick|damage|gap|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|sick|damage|gap|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing|throttled|rules_postponed|rollups_failing|retention_shortened|metadata_limit"} > 0'
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsencondition
+      - alert: SarsenNamespaceCondition
+        expr: 'max by (job, kind, reason, namespace, exported_namespace) (sarsen_problem{kind=~"throttled|series_max|explosion|rules_postponed|rollups_failing|retention_shortened|metadata_limit", severity="warning"}) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A namespace has the problem {{ $labels.kind }}. `sarsen status` shows how to resolve it, also with the team's token."
+          runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsennamespacecondition
       - alert: SarsenDamage
         expr: 'sarsen_storage_damage > 0 or on (job, instance) sarsen_condition{condition="damage"} > 0'
         for: 60m
@@ -163,12 +171,12 @@ groups:
           summary: "More than 5 % of the requests to {{ $labels.handler }} fail. sarsen_requests_rejected_total has the reasons."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenrequestsfailing
       - alert: SarsenSamplesRefused
-        expr: 'sum by (job, reason) (rate(sarsen_ingest_rejected_samples_total[5m])) > 0'
+        expr: 'max by (job, reason, namespace, exported_namespace) (max_over_time(sarsen_problem{kind="samples_rejected"}[2m])) > 0'
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "Samples are permanently rejected: {{ $labels.reason }}. The sender's log names the series."
+          summary: "Samples are permanently rejected: {{ $labels.reason }}. `sarsen status` names the sender and a series."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsensamplesrefused
       - alert: SarsenMovesStuck
         expr: 'max by (job) (sarsen_moves_copies_remaining > 0 and changes(sarsen_moves_bytes_remaining[30m]) == 0)'
@@ -243,12 +251,12 @@ groups:
           summary: "No Alertmanager is configured, or one does not take this node's alerts. `sarsen status` has the cause."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenalertsundelivered
       - alert: SarsenRulesFailing
-        expr: 'rate(sarsen_rule_evaluation_failures_total[5m]) > 0 or on (job) max by (job) (sarsen_condition{condition="rules_failing"}) > 0'
+        expr: 'max by (job, namespace, exported_namespace) (max_over_time(sarsen_problem{kind="rules_failing"}[5m])) > 0'
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "Rules fail. `sarsen rules list` and the node's log have the errors."
+          summary: "Rules fail in {{ or $labels.exported_namespace $labels.namespace }}. `sarsen rules list` and the node's log have the errors."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenrulesfailing
       - alert: SarsenBackupOverdue
         expr: 'max by (job) (sarsen_condition{condition="backup_overdue"}) > 0'

@@ -97,6 +97,8 @@ pub struct Tally {
 pub struct Problems {
     /// A common cause of the problems, shown before them.
     pub cause: Option<String>,
+    /// The most frequent metric among the series that a series limit has rejected.
+    pub refused_metric: Option<String>,
     messages: Vec<Problem>,
     tallies: [Tally; Reason::ALL.len()],
 }
@@ -121,6 +123,7 @@ impl Problems {
     /// Merges in the problems from another part of the same request.
     pub fn extend(&mut self, more: Problems) {
         self.cause = self.cause.take().or(more.cause);
+        self.refused_metric = self.refused_metric.take().or(more.refused_metric);
         for problem in more.messages {
             let shown = self.messages.iter().filter(|other| other.reason == problem.reason).count();
             if shown < MESSAGES_MAX {

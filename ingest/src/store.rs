@@ -4,9 +4,10 @@ use crate::Limits;
 use crate::problems::{Problems, Reason};
 use crate::series::{self, Fault};
 use model::{
-    AppendOptions, Batch, Durable, Error, Labels, Rejection, SeriesKey, Sink, Written, combine_durable,
-    namespace,
+    AppendOptions, Batch, Durable, Error, Labels, RejectReason, Rejection, SeriesKey, Sink, Written,
+    combine_durable, labels, namespace,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The outcome of decoding a request, apart from the batch itself.
@@ -236,4 +237,20 @@ fn reject(batch: &Batch, rejected: &[Rejection], problems: &mut Problems) {
             )
         });
     }
+    if problems.refused_metric.is_none() {
+        problems.refused_metric = most_refused_metric(batch, rejected);
+    }
+}
+
+/// Returns the most frequent metric in a sample of the series that a series limit has rejected.
+fn most_refused_metric(batch: &Batch, rejected: &[Rejection]) -> Option<String> {
+    const SAMPLE_SERIES: usize = 100;
+    let sample = rejected.iter().step_by(rejected.len() / SAMPLE_SERIES + 1);
+    let mut counts = BTreeMap::<String, usize>::new();
+    for rejection in sample.filter(|one| one.reason == RejectReason::SeriesLimit) {
+        let bytes = namespace::split(batch.labels(batch.series.get(rejection.series as usize)?)).1;
+        let series = labels::is_canonical(bytes).then(|| Labels::from_canonical(bytes))?;
+        *counts.entry(series.get(labels::METRIC_NAME)?.to_owned()).or_default() += 1;
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(metric, _)| metric)
 }

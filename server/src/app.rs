@@ -1,14 +1,15 @@
 //! State shared by all requests: configuration, the lifecycle phase, the database and metrics.
 
+use crate::acts::Acts;
 use crate::config::{Bytes, Config, OtlpDelta};
 use crate::metrics::{Metrics, NodeState};
-use crate::overview::{Overview, Report};
 use crate::pool::Pool;
+use crate::problems::released::Conditions;
+use crate::problems::{Overview, ProblemLog};
 use crate::process::cpus;
 use crate::reload::LiveConfig;
 use crate::security::Security;
-use crate::{clock, memory, node, systemd};
-use database::conditions::{Condition, Conditions};
+use crate::{clock, memory, systemd};
 use database::{Database, Gate, Resources, Settings, Supervisor};
 use ingest::remote_write::Seen;
 use model::{Account, Ledger, Share};
@@ -19,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-const CONDITIONS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3);
+const RULE_FAILURES_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3);
 /// Length of a round of metadata expiry.
 const METADATA_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3600);
 
@@ -97,6 +98,8 @@ pub struct App {
     pub seen: Seen,
     pub metrics: Metrics,
     pub overview: Overview,
+    pub problem_log: ProblemLog,
+    pub acts: Acts,
     pub started: Instant,
     /// Start time in Unix milliseconds.
     pub started_at: i64,
@@ -105,7 +108,7 @@ pub struct App {
     database: OnceLock<Arc<Database>>,
     /// Set just before the database is open.
     pub ruler: OnceLock<Arc<Ruler>>,
-    rule_failures: parking_lot::Mutex<Failures>,
+    pub(crate) rule_failures: parking_lot::Mutex<Failures>,
     /// Set just before the database is open.
     pub backups: OnceLock<Arc<backup::Service>>,
 }
@@ -148,6 +151,8 @@ impl App {
             metrics: Metrics::new(&resources),
             resources: Arc::new(resources),
             overview: Overview::default(),
+            problem_log: ProblemLog::default(),
+            acts: Acts::default(),
             started: Instant::now(),
             started_at: crate::time::now().0,
             phase: RwLock::new(Phase::Starting {
@@ -183,7 +188,7 @@ impl App {
 
     /// Like [`Phase::reason`], but tells which requests a ready node cannot answer.
     pub fn reason(&self, phase: &Phase, conditions: &Conditions) -> String {
-        let read_only = conditions.get(&Condition::ReadOnly);
+        let read_only = conditions.get(&api::ProblemKind::ReadOnly);
         let read_only = read_only
             .map(|why| format!("read-only: queries are answered and writes are refused, since {why}"));
         let limit = self.opened().and_then(|db| db.cluster.outage()).or(read_only);
@@ -248,72 +253,6 @@ impl App {
         tokio::spawn(self.resources.supervisor.clone().run(name, sleep, move || work(app.clone())))
     }
 
-    /// Returns the active conditions. Cheap enough to call on every readiness probe.
-    pub fn conditions(&self) -> Conditions {
-        let mut all = self.security.conditions(&self.config);
-        all.extend(self.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::message(doubt))));
-        all.extend(self.opened().into_iter().flat_map(|db| db.conditions()));
-        all.extend(
-            self.ruler
-                .get()
-                .and_then(|ruler| Some((Condition::AlertsUndelivered, ruler.delivery_problem()?))),
-        );
-        all.extend(self.overview.condition().map(|text| (Condition::WritesRefused, text)));
-        let in_cluster = self.opened().map(|db| node::settings::ignored(&self.config, &db.cluster.view()));
-        let ignored = in_cluster.into_iter().flatten().chain(self.config.unexpanded());
-        all.extend(
-            ignored.reduce(|all, one| all + "; " + &one).map(|text| (Condition::ConfigurationIgnored, text)),
-        );
-        let named = |names: Vec<String>| match names.len() {
-            0 => None,
-            1..=5 => Some(format!("`{}`", names.join("`, `"))),
-            count => Some(format!("{count} of the namespaces")),
-        };
-        let Failures { namespaces, postponed, is_undelivered, lacks_alertmanager } =
-            self.rule_failures.lock().clone();
-        if lacks_alertmanager {
-            all.insert(Condition::AlertsUndelivered, rules::ruler::status::NO_ALERTMANAGER.to_owned());
-        }
-        let rules = [
-            named(Vec::from_iter(namespaces)).map(|names| format!("rules fail in {names}")),
-            is_undelivered.then(|| "another node cannot deliver its alerts".to_owned()),
-        ];
-        let rules = rules.into_iter().flatten().reduce(|first, second| format!("{first}, and {second}"));
-        all.extend(
-            rules.map(|text| (Condition::RulesFailing, text + "; `sarsen rules list -n NAME` says more")),
-        );
-        all.extend(named(Vec::from_iter(postponed)).map(|names| {
-            let text = format!("rules in {names} are postponed by up to `rule_wait_max`; `sarsen rules list -n NAME` says why");
-            (Condition::RulesPostponed, text)
-        }));
-        let throttled = self.opened().and_then(|db| named(db.usage.throttled()));
-        all.extend(throttled.map(|names| {
-            (
-                Condition::Throttled,
-                format!(
-                    "the limits of {names} have refused requests in the last minute; see `sarsen ns usage`"
-                ),
-            )
-        }));
-        all
-    }
-
-    /// Returns the part of the status that the other nodes show too.
-    pub fn report(&self) -> Report {
-        let mut report = Report { refusals: self.overview.refusals.list(), ..Report::default() };
-        let mut conditions = self.conditions();
-        // Every node derives this one from the reports.
-        conditions.remove(&Condition::WritesRefused);
-        let others = [
-            ("rejections", self.resources.rejections.message(self.clock.running_ms())),
-            ("suggestion", self.opened().and_then(|db| db.writes.detector.suggestion())),
-        ];
-        let all =
-            conditions.into_iter().map(|(condition, text)| (condition.word(), Some(text))).chain(others);
-        report.notices.extend(all.filter_map(|(kind, text)| Some((kind.to_owned(), text?))));
-        report
-    }
-
     /// Regularly removes the metadata that is no longer used.
     pub async fn expire_metadata(self: Arc<App>) {
         while let Some(db) = self.opened() {
@@ -326,21 +265,22 @@ impl App {
         }
     }
 
-    /// Keeps those conditions current that depend on other nodes or on time.
-    pub async fn refresh_conditions(self: Arc<App>) {
+    /// Keeps the failures of rules current, which depend on other nodes.
+    pub async fn follow_rule_failures(self: Arc<App>) {
         while let Some(ruler) = self.ruler.get() {
             let failures = ruler.failures().await;
             *self.rule_failures.lock() = failures;
-            self.conditions();
-            tokio::time::sleep(CONDITIONS_INTERVAL).await;
+            tokio::time::sleep(RULE_FAILURES_INTERVAL).await;
         }
     }
 
     /// Returns all metrics as OpenMetrics text.
     pub fn metrics_text(&self) -> String {
+        let report = self.report();
         self.metrics.text(NodeState {
             is_ready: self.phase() == Phase::Ready,
-            conditions: self.conditions(),
+            conditions: self.conditions_of(report.problems.as_deref().unwrap_or_default()),
+            facts: self.overview.facts(&report, None),
             certificate_expiry: self.security.expiry(),
             clock: &self.clock,
             resources: &self.resources,

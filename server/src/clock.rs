@@ -1,12 +1,11 @@
 //! Creates the node's clock, and warns when other evidence contradicts it.
 
 use crate::time;
+use api::{Problem, ProblemKind};
 use cluster_core::placement::NodeId;
 use model::clock::{Clock, ClockTrust, Doubt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the node's clock, whose time is not yet confirmed by other sources. `future_max` is how far in the future a
 /// sample may be. Two clocks count as agreeing within half of that, because a sender's clock may be off in the opposite
@@ -19,25 +18,15 @@ pub fn machine(future_max: Duration) -> Clock {
 }
 
 /// Returns a message that says what contradicts the clock, the consequence and the fix.
-pub fn message(doubt: Doubt) -> String {
+fn message(doubt: Doubt) -> String {
     format!(
         "{doubt}: until this is corrected, no sample is refused, hidden or removed because of its age; check the clock (`timedatectl`, NTP)"
     )
 }
 
-/// Logs when other evidence starts or stops contradicting the system clock.
-pub async fn watch(clock: Clock) {
-    let mut doubted = None;
-    loop {
-        let doubt = clock.doubt();
-        match (doubted, doubt) {
-            (before, now) if before == now.map(Doubt::word) => {}
-            (_, Some(doubt)) => tracing::warn!("{}", message(doubt)),
-            (_, None) => tracing::info!("this machine's clock is no longer in doubt"),
-        }
-        doubted = doubt.map(Doubt::word);
-        tokio::time::sleep(INTERVAL).await;
-    }
+pub fn problem(clock: &Clock) -> Option<Problem> {
+    let doubt = clock.doubt()?;
+    Some(Problem::from_message(ProblemKind::ClockDoubted, &message(doubt)).with_reason(doubt.word()))
 }
 
 pub fn describe(machine: &Clock) -> api::Clock {

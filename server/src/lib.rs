@@ -1,6 +1,7 @@
 //! The Sarsen server (configuration, HTTP API, limits, metrics, startup and shutdown),
 //! and the subcommands that need no running node.
 
+pub mod acts;
 pub mod app;
 pub mod args;
 pub mod cgroup;
@@ -17,10 +18,9 @@ mod memory;
 pub mod metrics;
 mod mount;
 pub mod node;
-pub mod overview;
 pub mod pool;
+pub mod problems;
 pub mod process;
-pub mod refusals;
 pub mod reload;
 pub mod ruler;
 pub mod security;

@@ -255,8 +255,8 @@ pub fn assess(view: &View) -> (Safety, String) {
 /// Describes the open gaps, if there are any.
 pub fn gaps(view: &View) -> Option<String> {
     Some(format!(
-        "acknowledged samples may be lost: damaged disks have left a gap {}, and queries of that time get a warning. \
-         Repair the disks or restore a backup; `sarsen cluster accept-gaps` lists the gaps, and can give them up",
+        "acknowledged samples may be lost: damaged disks have left a gap {}, and queries of that time get a warning; \
+         repair the disks or restore a backup; `sarsen cluster accept-gaps` lists the gaps, and can give them up",
         crate::gaps::describe(view.open_gaps())?
     ))
 }

@@ -7,7 +7,9 @@ use crate::namespace::{Catalog, Config, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality, survey};
 use crate::resources::{Environment, Scope};
 use cluster_core::state::RECORD_BYTES_MAX;
+use common::time::print_rfc3339;
 use ingest::otlp::deltas;
+use model::Source;
 use model::labels::METRIC_NAME;
 use model::namespace::{DEFAULT, is_named_in};
 use model::reserved::{self, METRIC};
@@ -19,6 +21,11 @@ use storage::Removal;
 
 /// Maximum number of deletions for one request. Each begins an epoch, and is kept until the next backup.
 const DELETIONS_MAX: usize = 6;
+/// Maximum number of series that are counted for the record of a deletion, and the timeout for that.
+const COUNTED_MAX: usize = 10_000;
+const COUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+/// The last time that a record names. Later ones stand for an open end.
+const YEAR_9999_MS: i64 = 253_370_764_800_000;
 const HELPERS_REMAIN: &str = "the series are deleted, but some helper series of deltas may remain; \
     delete `{__name__=~\"sarsen_delta_.+\",metric=\"NAME\"}`, which restarts the totals of that metric";
 
@@ -47,6 +54,43 @@ pub struct Deletions {
 }
 
 impl Deletions {
+    /// Describes a deletion that is about to happen. It names no value of a label, because a secret in one may be the
+    /// reason for the deletion.
+    pub async fn describe(&self, scope: &Scope, selectors: &[Vec<Matcher>], range: TimeRange) -> String {
+        let lookup = Scope {
+            account: self.catalog.account(&scope.namespace, Share::Queries),
+            deadline: Some(self.env.deadline(COUNT_TIMEOUT)),
+            ..scope.clone()
+        };
+        let matching = selectors.to_vec();
+        let count = move |reader: &Reader| {
+            let found = reader.source.series(&reader.lookup(matching, range, COUNTED_MAX));
+            reader.forget_reads();
+            let found = found?;
+            Ok::<_, Error>(format!("{}{} ", if found.truncated { "over " } else { "" }, found.items.len()))
+        };
+        // The series must be deleted even if they cannot be counted.
+        let count = self.queries.run(lookup, count).await.unwrap_or_default();
+
+        let hide_value = |matcher: &Matcher| match &*matcher.name {
+            METRIC_NAME => matcher.to_string(),
+            name => format!("{name}…"),
+        };
+        let shape = |selector: &Vec<Matcher>| {
+            format!("{{{}}}", Vec::from_iter(selector.iter().map(hide_value)).join(","))
+        };
+        let time = |ms: i64, open: &str| match ms {
+            0..=YEAR_9999_MS => print_rfc3339(ms),
+            _ => open.to_owned(),
+        };
+        format!(
+            "deleted the samples of {count}series of {} from {} to {}",
+            Vec::from_iter(selectors.iter().map(shape)).join(" or "),
+            time(range.min.0, "the beginning"),
+            time(range.max.0, "the end"),
+        )
+    }
+
     /// Measures the data that [`Deletions::delete`] would delete, including hidden data. A query has `found` a part
     /// of it: that count is exact at any size, and merges copies that differ.
     pub async fn preview(

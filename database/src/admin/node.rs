@@ -4,6 +4,7 @@ use super::Shards;
 use crate::Error;
 use crate::lifecycle::flush_for_stop;
 use crate::resources::{Environment, random};
+use api::{Problem, ProblemKind};
 use common::time::print_rfc3339;
 use model::{Digest, Replica, Shard, TimeRange};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl LocalNode {
 
     /// Warns while the data that [`LocalNode::check_snapshot`] has found is hidden. Clients without credentials can read
     /// the warning, so it names no namespace.
-    pub(crate) fn missing_settings(&self) -> Option<String> {
+    pub(crate) fn missing_settings(&self) -> Option<Problem> {
         let view = self.env.cluster.view();
         let Unclaimed { namespaces, has_summaries, has_rollups } = &mut *self.unclaimed.lock();
         namespaces.retain(|name| view.namespace_named(name).is_none());
@@ -67,7 +68,25 @@ impl LocalNode {
             has_rollups.then_some("rollups"),
         ];
         let hidden = hidden.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-        (!hidden.is_empty()).then(|| format!("this node was started on a snapshot, which has no settings, so its {hidden} are hidden; repeat the original's `sarsen ns apply` commands"))
+        (!hidden.is_empty()).then(|| {
+            Problem::new(
+                ProblemKind::SettingsMissing,
+                format!(
+                    "this node was started on a snapshot, which has no settings, so its {hidden} are hidden"
+                ),
+                "repeat the original's `sarsen ns apply` commands",
+            )
+        })
+    }
+
+    /// Returns the text that [`LocalNode::save_acts`] has stored, unless it is missing or damaged.
+    pub async fn saved_acts(&self) -> Option<String> {
+        self.env.with_engine(|engine| Ok(engine.saved_acts())).await.ok()?
+    }
+
+    /// Stores the record of what administrators have done.
+    pub async fn save_acts(&self, text: String) -> Result<(), Error> {
+        self.env.with_engine(move |engine| engine.save_acts(&text)).await
     }
 
     /// Returns the error after which this node's disk accepts no more writes.

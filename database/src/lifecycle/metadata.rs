@@ -2,6 +2,7 @@
 
 use super::Retention;
 use crate::Error;
+use api::{Problem, ProblemKind};
 use cluster_core::quorum::Consistency;
 use cluster_node::ReadOptions;
 use model::labels::METRIC_NAME;
@@ -51,11 +52,13 @@ impl Retention {
     }
 
     /// Warns if metadata has recently been ignored for lack of room.
-    pub(crate) fn metadata_limit(&self) -> Option<String> {
+    pub(crate) fn metadata_limit(&self) -> Option<Problem> {
         let ignored = self.env.engine.ignored_metadata()?;
         let (namespace, family) = namespace::unqualify(&ignored);
-        Some(format!(
-            "there is no room for the type and help text of further metrics, such as {family:?} in `{namespace}`; their samples are stored. Delete the series of unused metrics, or let them expire"
-        ))
+        let cause = format!(
+            "there is no room for the type and help text of further metrics, such as {family:?} in `{namespace}`, but their samples are stored"
+        );
+        let fix = "delete the series of unused metrics, or let them expire";
+        Some(Problem::new(ProblemKind::MetadataLimit, cause, fix).in_namespace(namespace))
     }
 }

@@ -42,8 +42,8 @@ pub struct Retention {
     pub(super) catalog: Arc<Catalog>,
     pub(super) queries: Arc<Queries>,
     pub(super) writes: Arc<Pipeline>,
-    /// The warning about hidden data, after its causes.
-    pub(super) warning: Mutex<Option<(super::shortened::Causes, String)>>,
+    /// The warnings about hidden data, after their causes.
+    pub(super) warning: Mutex<Option<(super::shortened::Causes, Vec<api::Problem>)>>,
 }
 
 impl Retention {

@@ -3,6 +3,7 @@
 use super::Retention;
 use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
 use crate::read::survey;
+use api::{Problem, ProblemKind};
 use common::setting::{self, Bytes, Setting};
 use common::time::{millis, print_duration_ms, print_rfc3339};
 use model::Timestamp;
@@ -13,8 +14,9 @@ use storage::{Amount, Loss, LoweredLimits, Removal};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between counts of the hidden data, which read the disk.
 const RECOUNT: Duration = Duration::from_secs(60);
-/// Maximum number of namespaces that the warning describes.
-const NAMESPACES_MAX: usize = 3;
+/// Maximum number of namespaces whose hidden data is counted.
+const NAMESPACES_MAX: usize = 10;
+const PURGE: &str = "`sarsen ns purge` frees the space now";
 
 /// Everything that the warning depends on, apart from time.
 #[derive(Clone, PartialEq)]
@@ -38,10 +40,10 @@ impl PartialEq for Version {
 }
 
 impl Retention {
-    /// Returns the warning, unless it is outdated.
-    pub(crate) fn condition(&self) -> Option<String> {
-        let (causes, text) = self.warning.lock().clone()?;
-        (Some(causes) == self.causes()).then_some(text)
+    /// Returns the warnings, unless they are outdated.
+    pub(crate) fn hidden_data(&self) -> Vec<Problem> {
+        let Some((causes, problems)) = self.warning.lock().clone() else { return Vec::new() };
+        if Some(causes) == self.causes() { problems } else { Vec::new() }
     }
 
     /// Returns `None` if nothing has changed lately.
@@ -66,16 +68,8 @@ impl Retention {
             if causes.is_some() && (causes != counted.0 || self.env.now() >= counted.1 + RECOUNT) {
                 counted = (causes.clone(), self.env.now());
                 let retention = self.clone();
-                let text = self
-                    .env
-                    .blocking("hidden samples", move || retention.describe_hidden())
-                    .await
-                    .ok()
-                    .flatten();
-                if let Some(text) = text.as_ref().filter(|_| self.condition().is_none()) {
-                    tracing::warn!("{text}");
-                }
-                *self.warning.lock() = causes.zip(text);
+                let problems = self.env.blocking("hidden samples", move || retention.describe_hidden()).await;
+                *self.warning.lock() = causes.zip(problems.ok());
             }
             self.env.sleep(POLL_INTERVAL).await;
         }
@@ -116,7 +110,7 @@ impl Retention {
     }
 
     /// Blocks.
-    fn describe_hidden(&self) -> Option<String> {
+    fn describe_hidden(&self) -> Vec<Problem> {
         let snapshot = self.catalog.snapshot();
         let lowered = self.env.engine.shortened();
         let describe = |one: &Arc<Namespace>| {
@@ -124,25 +118,33 @@ impl Retention {
                 .into_iter()
                 .find_map(|(config, left_ms)| self.describe_change(one, config, left_ms))
         };
-        let mut causes: Vec<String> =
-            snapshot.namespaces.iter().filter_map(describe).take(NAMESPACES_MAX + 1).collect();
-        if let Some(last) = causes.get_mut(NAMESPACES_MAX) {
-            "more namespaces have hidden data".clone_into(last);
+        let mut problems =
+            Vec::from_iter(snapshot.namespaces.iter().filter_map(describe).take(NAMESPACES_MAX + 1));
+        if let Some(last) = problems.get_mut(NAMESPACES_MAX) {
+            *last = Problem::new(ProblemKind::RetentionShortened, "more namespaces have hidden data", PURGE);
         }
-        causes.extend(lowered.and_then(|all| {
+
+        problems.extend(lowered.and_then(|all| {
             let lowered = all.bytes?;
             let Amount { samples, oldest, .. } = self.env.engine.amount_before(lowered.before);
-            Some(format!(
-                "`retention_bytes` was lowered: {samples} samples from {} on exceed it, and are removed for good after {} of running time. Setting it back to {} keeps them",
+            let cause = format!(
+                "`retention_bytes` was lowered: {samples} samples from {} on exceed it, and are removed for good after {} of running time",
                 print_rfc3339(oldest?.0),
                 print_minutes(lowered.left_ms),
-                lowered.was.map_or("0".to_owned(), |was| Bytes(was).print()),
-            ))
+            );
+            let was = lowered.was.map_or("0".to_owned(), |was| Bytes(was).print());
+            let fix = format!("setting it back to {was} keeps them; {PURGE}");
+            Some(Problem::new(ProblemKind::RetentionShortened, cause, fix).with_reason("retention_bytes"))
         }));
-        (!causes.is_empty()).then(|| causes.join("; ") + "; `sarsen ns purge` frees the space now")
+        problems
     }
 
-    fn describe_change(&self, namespace: &Namespace, former: Option<Config>, left_ms: u64) -> Option<String> {
+    fn describe_change(
+        &self,
+        namespace: &Namespace,
+        former: Option<Config>,
+        left_ms: u64,
+    ) -> Option<Problem> {
         let name = namespace.name();
         let now_ms = self.env.clock().cut_off(Some(0))?;
         let lifetimes = namespace.lifetimes(Some(now_ms));
@@ -167,14 +169,16 @@ impl Retention {
         } else {
             "a retention was set or changed before the last start"
         };
-        let undo = former.map_or("A longer retention".to_owned(), |config| {
+        let undo = former.map_or("a longer retention".to_owned(), |config| {
             format!("`{}`", config.command_from(name, &namespace.config))
         });
-        Some(format!(
-            "{cause}: `{name}` loses, on this node, {}. They are removed for good after {} of running time. {undo} brings them back",
+        let cause = format!(
+            "{cause}: `{name}` loses, on this node, {}. They are removed for good after {} of running time",
             survey::describe(name, &loss),
             print_minutes(left_ms)
-        ))
+        );
+        let fix = format!("{undo} brings them back; {PURGE}");
+        Some(Problem::new(ProblemKind::RetentionShortened, cause, fix).in_namespace(name))
     }
 }
 

@@ -6,10 +6,17 @@
 
 use super::Namespace;
 use crate::Error;
+use api::{Problem, ProblemKind};
 use common::terminal::shell_word;
+use common::time::print_duration_ms;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Time for which a namespace can save up its rate of samples, in seconds.
 const BURST_S: f64 = 10.0;
+/// Time for which a limit is reported after its last refusal, or after the wait that it has imposed.
+const REPORTED_MS: u64 = 60_000;
+/// The key of the node's limit of which each namespace has a fair share.
+const DISK: &str = "limits.disk_free_min";
 
 pub(crate) struct Limit {
     pub setting: &'static str,
@@ -23,23 +30,92 @@ pub(crate) const QUERIES: Limit = Limit { setting: "query_concurrency_max", what
 pub(crate) const QUERY_SAMPLES: Limit =
     Limit { setting: "query_samples_max", what: "samples held by one query" };
 
+/// The last refusal by one limit on this node.
+pub(crate) struct Reached {
+    /// The value that the limit had.
+    max: String,
+    /// Running time until which a client was told to wait.
+    wait_until_ms: u64,
+    problem: Problem,
+}
+
 impl Limit {
-    /// Marks the namespace as throttled, and returns the message for a request that the limit refuses.
-    pub fn reached(&self, namespace: &Namespace) -> String {
-        namespace.tenant.is_throttled.store(true, std::sync::atomic::Ordering::Relaxed);
+    /// Describes this limit as the cause of refusals.
+    pub fn problem(&self, namespace: &Namespace) -> Problem {
         let Limit { setting, what } = self;
         let name = namespace.name();
         let max = namespace.config.get(setting);
-        format!(
-            "the namespace `{name}` has reached its limit of {max} {what}; raise it with `sarsen ns apply {} {setting}=N`",
-            shell_word(name)
-        )
+        let cause = format!("the namespace `{name}` has reached its limit of {max} {what}");
+        let fix = format!("raise it with `sarsen ns apply {} {setting}=N`", shell_word(name));
+        Problem::new(ProblemKind::Throttled, cause, fix).with_reason(*setting).in_namespace(name)
     }
 
-    /// Counts and returns the error for a request that can succeed later.
-    pub fn overloaded(&self, namespace: &Namespace, retry_after_s: u32) -> Error {
+    /// Reports `problem` for a while after the running time `wait_until_ms`.
+    pub fn report(&self, namespace: &Namespace, problem: Problem, wait_until_ms: u64) {
+        let reached = Reached { max: namespace.config.get(self.setting), wait_until_ms, problem };
+        namespace.tenant.reached.lock().insert(self.setting, reached);
+    }
+
+    /// Counts and reports a refused request, and returns its message.
+    pub fn refuse(&self, namespace: &Namespace, wait_until_ms: u64) -> String {
         namespace.tenant.counters.lock().refused_requests += 1;
-        Error::Overloaded { message: self.reached(namespace), key: self.setting, retry_after_s }
+        let problem = self.problem(namespace);
+        let message = problem.text();
+        self.report(namespace, problem, wait_until_ms);
+        message
+    }
+
+    /// Like [`Limit::refuse`], for a request that can succeed later.
+    pub fn overloaded(&self, namespace: &Namespace, now_ms: u64, retry_after_s: u32) -> Error {
+        let message = self.refuse(namespace, now_ms + 1000 * u64::from(retry_after_s));
+        Error::Overloaded { message, key: self.setting, retry_after_s }
+    }
+}
+
+impl Namespace {
+    /// Returns the limits whose refusals still have an effect. A client waits as it was told, even if the limit changes.
+    pub(crate) fn reached_limits(&self, now_ms: u64) -> Vec<Problem> {
+        let mut reached = self.tenant.reached.lock();
+        let is_changed = |setting: &str, one: &Reached| self.config.get(setting) != one.max;
+        reached.retain(|setting, one| {
+            now_ms < one.wait_until_ms + if is_changed(setting, one) { 0 } else { REPORTED_MS }
+        });
+
+        let mut problems = Vec::from_iter(self.full_disk());
+        for (setting, one) in &*reached {
+            let mut problem = one.problem.clone();
+            if *setting == RATE.setting {
+                problem.cause += ", so its samples arrive late";
+                if let Some(wait_ms) = one.wait_until_ms.checked_sub(now_ms) {
+                    let wait = print_duration_ms(wait_ms.next_multiple_of(1000) as i64);
+                    problem.cause += &format!(": senders have to wait for {wait} more");
+                }
+            }
+            if is_changed(setting, one) {
+                "the limit has changed since; restart the senders to end their wait"
+                    .clone_into(&mut problem.fix);
+            }
+            problems.push(problem);
+        }
+        problems
+    }
+
+    /// Fails if the namespace has used up its share of this node's disk.
+    pub(crate) fn check_disk(&self) -> Result<(), Error> {
+        let Some(problem) = self.full_disk() else { return Ok(()) };
+        self.tenant.counters.lock().refused_requests += 1;
+        Err(Error::Overloaded { message: problem.text(), key: DISK, retry_after_s: 60 })
+    }
+
+    fn full_disk(&self) -> Option<Problem> {
+        self.tenant.fills_disk.load(Relaxed).then(|| {
+            let name = self.name();
+            let cause = format!(
+                "the disk is nearly full, and the rest is kept for namespaces that are smaller than `{name}`"
+            );
+            let fix = "add space, or shorten its retention and run `sarsen ns purge`";
+            Problem::new(ProblemKind::Throttled, cause, fix).with_reason(DISK).in_namespace(name)
+        })
     }
 }
 

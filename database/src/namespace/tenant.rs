@@ -2,10 +2,11 @@
 
 use super::Arrivals;
 use super::late::LateSeries;
-use super::limits::RateLimiter;
+use super::limits::{RateLimiter, Reached};
 use parking_lot::Mutex;
 use prost::Message;
 use resources::memory::Owner;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 #[derive(Default)]
@@ -27,9 +28,8 @@ pub(crate) struct Tenant {
     pub fills_disk: AtomicBool,
     /// Number of the namespace's queries that run or wait on other nodes.
     pub queries_elsewhere: AtomicU64,
-    /// Whether a limit was reached since `throttled_at` was updated.
-    pub is_throttled: AtomicBool,
-    pub throttled_at: Mutex<Option<std::time::Duration>>,
+    /// The last refusal by each limit, by its setting.
+    pub reached: Mutex<BTreeMap<&'static str, Reached>>,
     pub counters: Mutex<Counters>,
     /// The outcome of this node's last run of the rollups.
     pub rollups: Mutex<RollupStatus>,

@@ -144,7 +144,7 @@ impl Queries {
         let running_max = limits::queries_on_node(max, gate.demand(namespace.name()) + 1, elsewhere);
         gate.enter_within(namespace.name(), purpose, running_max, sleep).await.map_err(|is_at_max| {
             match is_at_max {
-                true => QUERIES.overloaded(namespace, gate::RETRY_AFTER_S),
+                true => QUERIES.overloaded(namespace, self.env.clock().running_ms(), gate::RETRY_AFTER_S),
                 false => gate.full(),
             }
         })

@@ -27,12 +27,6 @@ pub(super) fn lowest(
     namespaces.iter().filter_map(|one| Some((limit(&one.config)?, &**one))).min_by_key(|(max, _)| *max)
 }
 
-/// Counts a read that `query_samples_max` of `namespace` refuses, and returns its error.
-fn too_many_samples(namespace: &Namespace) -> Error {
-    namespace.tenant.counters.lock().refused_requests += 1;
-    Error::NamespaceLimit { message: QUERY_SAMPLES.reached(namespace), key: QUERY_SAMPLES.setting }
-}
-
 /// Reads the series within a [`Scope`]. Its methods block.
 pub struct Reader {
     pub(super) pacer: query::Pacer,
@@ -228,17 +222,23 @@ impl Reader {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
                 Some((_, namespace)),
-            ) => return Err(too_many_samples(namespace)),
+            ) => return Err(self.too_many_samples(namespace)),
             (answer, _) => answer?,
         };
         self.count_query(answer.samples_read);
         Ok(answer)
     }
 
+    /// Counts a read that `query_samples_max` of `namespace` refuses, and returns its error.
+    fn too_many_samples(&self, namespace: &Namespace) -> Error {
+        let message = QUERY_SAMPLES.refuse(namespace, self.env.clock().running_ms());
+        Error::NamespaceLimit { message, key: QUERY_SAMPLES.setting }
+    }
+
     /// Fails if a read without PromQL holds more samples in memory than its namespaces allow.
     pub fn check_held(&self, samples: u64) -> Result<(), Error> {
         match lowest(&self.namespaces, |config| config.query_samples_max) {
-            Some((max, namespace)) if samples > max => Err(too_many_samples(namespace)),
+            Some((max, namespace)) if samples > max => Err(self.too_many_samples(namespace)),
             _ => Ok(()),
         }
     }

@@ -29,8 +29,6 @@ const QUERIES_TIMEOUT_MS: u64 = 3_000;
 const SAVE_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Interval at which the free space is divided among the namespaces.
 const DISK_INTERVAL: Duration = Duration::from_secs(10);
-/// Time for which a namespace counts as throttled after a refusal.
-const THROTTLED_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of large namespaces, and of limited ones, in the node's metrics.
 const EXPORTED_MAX: usize = 100;
 /// Maximum total length of the metric names in an answer.
@@ -58,23 +56,10 @@ impl Usage {
         usage
     }
 
-    /// Returns the namespaces that have recently reached a limit on this node. Times are only as exact as calls are frequent.
-    pub fn throttled(&self) -> Vec<String> {
-        let now = self.env.now();
-        let is_throttled = |namespace: &&Arc<Namespace>| {
-            let mut at = namespace.tenant.throttled_at.lock();
-            if namespace.tenant.is_throttled.swap(false, std::sync::atomic::Ordering::Relaxed) {
-                *at = Some(now);
-            }
-            at.is_some_and(|at| now < at + THROTTLED_FOR)
-        };
-        self.catalog
-            .snapshot()
-            .namespaces
-            .iter()
-            .filter(is_throttled)
-            .map(|one| one.name().to_owned())
-            .collect()
+    /// Returns the limits of namespaces that have recently refused requests to this node.
+    pub(crate) fn reached_limits(&self) -> Vec<api::Problem> {
+        let now_ms = self.env.clock().running_ms();
+        self.catalog.snapshot().namespaces.iter().flat_map(|one| one.reached_limits(now_ms)).collect()
     }
 
     /// Returns this node's part of the usage of the largest and the most refused namespaces, if there are several. It is cheap.

@@ -4,6 +4,7 @@ use super::{Origin, Pipeline, Rows, Ticket};
 use crate::Error;
 use crate::read::Reader;
 use crate::resources::{Purpose, Scope, block_if};
+use api::{Problem, ProblemKind};
 use cluster_core::quorum::Consistency;
 use ingest::otlp::deltas::{Deltas, Points, Target};
 use ingest::store::Decoded;
@@ -18,8 +19,14 @@ impl Pipeline {
         self.catalog.create_on_demand(&scope.namespace).await?;
         let namespace = self.catalog.resolve(&scope.namespace).await?;
         if !self.env.settings().query.start_timestamps {
-            let advice = "`increase` and `rate` miss the first point of deltas, and rare ones; set `query_start_timestamps`";
-            self.detector.suggest(advice, || format!("in `{}`", namespace.name()));
+            self.detector.suggest("query_start_timestamps", || {
+                let name = namespace.name();
+                let cause = format!(
+                    "`increase` and `rate` miss the first point of deltas in `{name}`, and rare ones"
+                );
+                Problem::new(ProblemKind::Suggestion, cause, "set `query_start_timestamps`")
+                    .in_namespace(name)
+            });
         }
         let key = self.env.engine.key();
         let limits = Limits { account: scope.account.clone(), ..self.env.settings().ingest };

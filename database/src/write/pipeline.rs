@@ -64,7 +64,7 @@ impl Pipeline {
         Arc::new(Pipeline {
             pairs: Pairs::new(env.clone(), catalog.clone()),
             detector: PairDetector::new(env.clone(), catalog.clone(), queries.clone()),
-            series: Arc::new(SeriesLimiter { env: env.clone() }),
+            series: Arc::new(SeriesLimiter::new(env.clone())),
             latencies: WriteLatencies::default(),
             uptime: Mutex::default(),
             env,
@@ -165,17 +165,10 @@ impl Pipeline {
             && let Some(wait_s) =
                 ticket.origin.rate(&namespace.tenant).lock().wait_s(rate, self.env.clock().running_ms())
         {
-            return Err(RATE.overloaded(&namespace, wait_s));
+            return Err(RATE.overloaded(&namespace, self.env.clock().running_ms(), wait_s));
         }
-        if ticket.origin.needs(Admission::Create)
-            && namespace.tenant.fills_disk.load(std::sync::atomic::Ordering::Relaxed)
-        {
-            namespace.tenant.counters.lock().refused_requests += 1;
-            let message = format!(
-                "the disk is nearly full, and the rest is kept for namespaces that are smaller than `{}`; add space, or shorten its retention and run `sarsen ns purge`",
-                namespace.name()
-            );
-            return Err(Error::Overloaded { message, key: "limits.disk_free_min", retry_after_s: 60 });
+        if ticket.origin.needs(Admission::Create) {
+            namespace.check_disk()?;
         }
         if ticket.origin.passes(Stage::SplitPairs) && namespace.config.ha_replica_label.is_some() {
             self.pairs.await_lease().await;

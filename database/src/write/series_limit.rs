@@ -3,9 +3,12 @@
 use crate::namespace::Namespace;
 use crate::namespace::limits::SERIES;
 use crate::resources::Environment;
+use api::{Problem, ProblemKind};
 use ingest::{Reason, Stored};
 use model::namespace::DEFAULT;
 use model::{Batch, RejectReason};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Growth, NamespaceRefusal, SeriesLimit};
@@ -15,12 +18,27 @@ const BACKFILL_DELAY_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between updates of the rate of new series.
 const RATE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which the growth of a metric is reused, because examining it visits the metric's series.
+const GROWTH_LIFETIME: Duration = Duration::from_secs(1);
+/// Number of series on this node from which a metric can show the label by which it grows.
+const GROWING_SERIES_MIN: u64 = 4;
+/// The [reason](Problem::reason) of every problem that rejects new series.
+const REASON: &str = "series_limit";
 
 pub struct SeriesLimiter {
-    pub(super) env: Arc<Environment>,
+    env: Arc<Environment>,
+    /// The key is a namespace, or `None` for the node.
+    examined: Mutex<BTreeMap<Option<String>, RecentGrowth>>,
 }
 
+/// The time until which a result is reused, and the result.
+type RecentGrowth = (Duration, Option<Growth>);
+
 impl SeriesLimiter {
+    pub(super) fn new(env: Arc<Environment>) -> SeriesLimiter {
+        SeriesLimiter { env, examined: Mutex::default() }
+    }
+
     /// Limits the series creation rate with a leaky bucket. While the bucket overflows, new series must wait. The level is
     /// only updated every few seconds, so the burst limit can be exceeded by the series created in between.
     pub(crate) async fn limit_creation(self: Arc<Self>) {
@@ -36,19 +54,58 @@ impl SeriesLimiter {
         }
     }
 
-    /// Returns the metric whose new series this node refuses.
-    pub fn explosion(&self) -> Option<api::Explosion> {
-        let storage::Explosion { namespace, metric, label, series } = self.env.engine.explosion()?;
-        Some(api::Explosion { namespace: (namespace != DEFAULT).then_some(namespace), metric, label, series })
+    /// Returns the recent result of `examine` for a namespace or the node.
+    fn recent_growth(
+        &self,
+        namespace: Option<&str>,
+        examine: impl FnOnce() -> Option<Growth>,
+    ) -> Option<Growth> {
+        let key = namespace.map(str::to_owned);
+        {
+            let mut examined = self.examined.lock();
+            examined.retain(|_, (until, _)| self.env.now() < *until);
+            if let Some((_, growth)) = examined.get(&key) {
+                return growth.clone();
+            }
+        }
+
+        let growth = examine();
+        self.examined.lock().insert(key, (self.env.now() + GROWTH_LIFETIME, growth.clone()));
+        growth
     }
 
-    /// Returns the text of the condition. Clients without credentials can read it, so it names no metric.
-    pub(crate) fn condition(&self) -> Option<String> {
+    /// Describes the limit of this node while it rejects new series.
+    pub(crate) fn problem(&self) -> Option<Problem> {
         let SeriesLimit { active, key, is_full } = self.env.engine.series_limit()?;
         let which = if is_full { "ones" } else { "series of fast growing metrics" };
-        Some(format!(
-            "this node has {active} active series and rejects new {which}; add nodes, raise `{key}`, or send fewer (`sarsen status` names a metric if one is the cause)"
-        ))
+        let cause = format!("this node has {active} active series and rejects new {which}");
+        let fix = format!("add nodes, raise `{key}`, or send fewer");
+        let problem = Problem::new(ProblemKind::SeriesLimit, cause, fix).with_reason(REASON);
+
+        Some(match self.recent_growth(None, || self.env.engine.growth()) {
+            Some(growth @ Growth::Explosion(_)) => {
+                Problem { kind: ProblemKind::Explosion, ..explain(problem, growth) }
+            }
+            Some(growth) => explain(problem, growth),
+            None => problem,
+        })
+    }
+
+    /// Reports that a namespace has reached its `series_max`, and returns the message for its sender.
+    fn report_series_max(&self, namespace: &Namespace, metric: Option<&str>) -> String {
+        let name = namespace.name();
+        let mut problem =
+            Problem { kind: ProblemKind::SeriesMax, ..SERIES.problem(namespace).with_reason(REASON) };
+        let examine = || self.env.engine.growth_of(name, metric?, GROWING_SERIES_MIN);
+        if let Some(growth) = self.recent_growth(Some(name), examine) {
+            problem = explain(problem, growth);
+        } else if let Some(metric) = metric {
+            problem.cause += &format!(", and rejects new series of metrics such as {metric:?}");
+        }
+
+        let message = problem.text();
+        SERIES.report(namespace, problem, self.env.clock().running_ms());
+        message
     }
 
     /// Completes a durable write: names the cause of refused rows, and delays a backfill while flushes are behind.
@@ -77,7 +134,8 @@ impl SeriesLimiter {
             // If this node refuses nothing, the replicas have most likely reached their part of the namespace's limit.
             let has_limit = namespace.config.series_max.is_some();
             if own == Some(NamespaceRefusal::Limit) || has_limit && stored.problems.cause.is_none() {
-                stored.problems.cause = Some(SERIES.reached(namespace));
+                stored.problems.cause =
+                    Some(self.report_series_max(namespace, stored.problems.refused_metric.as_deref()));
                 stored.problems.reword(RejectReason::SeriesLimit, "too many series in the namespace");
             }
         }
@@ -116,5 +174,29 @@ impl SeriesLimiter {
                 format!("too many series: this node has {active} active series; {remedy}, or send fewer")
             }
         })
+    }
+}
+
+/// Adds the label by which the refused series grow to the problem of a limit.
+fn explain(problem: Problem, growth: Growth) -> Problem {
+    let Problem { cause, fix, .. } = &problem;
+    match growth {
+        Growth::Broad { label, .. } => {
+            Problem { cause: format!("{cause}: many metrics grow with the label {label:?}"), ..problem }
+        }
+        Growth::Explosion(storage::Explosion { namespace, metric, label, series }) => Problem {
+            cause: format!(
+                "{cause}: the metric {metric:?} has {series} series on this node and grows by its label {label:?}"
+            ),
+            fix: format!("drop that label at the sender, or {fix}"),
+            namespace: Some(namespace.clone()),
+            explosion: Some(api::Explosion {
+                namespace: (namespace != DEFAULT).then_some(namespace),
+                metric,
+                label,
+                series,
+            }),
+            ..problem
+        },
     }
 }

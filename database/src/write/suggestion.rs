@@ -3,6 +3,7 @@
 use crate::namespace::{Catalog, Namespace, NamespaceId};
 use crate::read::Queries;
 use crate::resources::Environment;
+use api::{Problem, ProblemKind};
 use common::terminal::shell_word;
 use common::time::print_duration_ms;
 use model::{Account, Batch, Labels, Matcher, Samples, Selection, Share, Source, TimeRange, labels};
@@ -33,9 +34,9 @@ pub struct PairDetector {
     has_series: AtomicBool,
     /// A series and its namespace.
     offered: Mutex<Option<(NamespaceId, Labels)>>,
-    suggestion: Mutex<Option<String>>,
-    /// Advice from the write routes, with the time at which it ends.
-    reported: Mutex<BTreeMap<&'static str, Duration>>,
+    suggestion: Mutex<Option<Problem>>,
+    /// Advice from the write routes by its setting, with the time at which it ends.
+    reported: Mutex<BTreeMap<&'static str, (Duration, Problem)>>,
 }
 
 impl PairDetector {
@@ -60,19 +61,18 @@ impl PairDetector {
     }
 
     /// Returns advice if this node has seen senders that need a setting.
-    pub fn suggestion(&self) -> Option<String> {
+    pub(crate) fn suggestions(&self) -> Vec<Problem> {
         let mut reported = self.reported.lock();
-        reported.retain(|_, until| self.env.now() < *until);
-        let all =
-            self.suggestion.lock().clone().into_iter().chain(reported.keys().map(|text| text.to_string()));
-        all.reduce(|all, one| all + "; " + &one)
+        reported.retain(|_, (until, _)| self.env.now() < *until);
+        let reported = reported.values().map(|(_, problem)| problem.clone());
+        self.suggestion.lock().clone().into_iter().chain(reported).collect()
     }
 
-    /// Shows `advice` for a while. Only the log names the `sender`.
-    pub fn suggest(&self, advice: &'static str, sender: impl FnOnce() -> String) {
-        if self.reported.lock().insert(advice, self.env.now() + ADVICE_LIFETIME).is_none() {
-            tracing::warn!(sender = sender(), "{advice}");
-        }
+    /// Shows the problem that `setting` would solve for a while. `describe` is called only if it is not shown yet.
+    pub fn suggest(&self, setting: &'static str, describe: impl FnOnce() -> Problem) {
+        let until = self.env.now() + ADVICE_LIFETIME;
+        let mut reported = self.reported.lock();
+        reported.entry(setting).or_insert_with(|| (until, describe().with_reason(setting))).0 = until;
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -97,9 +97,16 @@ impl PairDetector {
         }
     }
 
-    fn advise(&self, id: &NamespaceId, series: &Labels) -> Option<String> {
+    fn advise(&self, id: &NamespaceId, series: &Labels) -> Option<Problem> {
         let namespace = self.catalog.find(&id.name).filter(|found| found.id == *id)?;
-        let name = shell_word(&id.name);
+        let suggest = |setting: &str, cause: &str, effect: &str, value: String| {
+            let fix = format!("{effect} with `sarsen ns apply {} {setting}={value}`", shell_word(&id.name));
+            Some(
+                Problem::new(ProblemKind::Suggestion, cause, fix)
+                    .with_reason(setting)
+                    .in_namespace(&*id.name),
+            )
+        };
         let range = TimeRange::new(self.env.clock().now().0 - RECENT_MS, i64::MAX);
         let account = self.env.resources.ledger.account(Share::Queries);
         if let Some((replica, _)) =
@@ -116,10 +123,11 @@ impl PairDetector {
             if is_pair {
                 let group: Vec<&str> =
                     GROUP_LABELS.into_iter().filter(|name| series.get(name).is_some()).collect();
-                return Some(format!(
-                    "two senders write the same series with different values of the label {replica}, so sums count them twice; store one with `sarsen ns apply {name} ha_replica_label={replica} ha_group_labels={}`",
-                    group.join(",")
-                ));
+                let cause = format!(
+                    "two senders write the same series with different values of the label {replica}, so sums count them twice"
+                );
+                let value = format!("{replica} ha_group_labels={}", group.join(","));
+                return suggest("ha_replica_label", &cause, "store one", value);
             }
         }
         if namespace.config.dedup_interval.is_some() {
@@ -127,10 +135,8 @@ impl PairDetector {
         }
         let local = self.queries.plan_stored(&namespace).open(|_| self.env.engine.clone());
         let interval_ms = shared_interval_ms(sample_times(&local, series, "", range, &account)?.first()?)?;
-        Some(format!(
-            "two senders write series with equal labels, which can cause false counter resets; read one sample per scrape with `sarsen ns apply {name} dedup_interval={}`",
-            print_duration_ms(interval_ms)
-        ))
+        let cause = "two senders write series with equal labels, which can cause false counter resets";
+        suggest("dedup_interval", cause, "read one sample per scrape", print_duration_ms(interval_ms))
     }
 }
 

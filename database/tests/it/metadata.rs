@@ -1,7 +1,7 @@
 //! The expiry and the limit of metadata.
 
 use crate::node::Node;
-use database::conditions::Condition;
+use api::ProblemKind;
 use database::{Origin, Rows};
 use ingest::Limits;
 use model::{Batch, Metadata};
@@ -31,10 +31,11 @@ async fn metadata_expires_only_without_series_and_without_a_sender() {
 async fn limit_is_reported_until_there_is_room_again() {
     let node = Node::start().await;
     describe(&node, (0..100_001).map(|number| format!("m{number}"))).await;
-    assert!(node.db.conditions()[&Condition::MetadataLimit].contains("`team`"));
+    let limit = || node.db.problems().into_iter().find(|one| one.kind == ProblemKind::MetadataLimit);
+    assert_eq!(limit().unwrap().namespace.unwrap(), "team");
     for _ in 0..3 {
         node.db.retention.expire_metadata().await.unwrap();
     }
     describe(&node, ["new".to_owned()]).await;
-    assert!(!node.db.conditions().contains_key(&Condition::MetadataLimit));
+    assert_eq!(limit(), None);
 }

@@ -2,7 +2,6 @@
 
 use crate::node::{Node, until};
 use database::Origin;
-use database::conditions::Condition;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -11,10 +10,11 @@ async fn loops_that_panic_appear_in_the_status_and_run_again() {
     let node = Node::with_hook(|| assert!(!PANICS.load(Relaxed), "planted")).await;
     node.write(&node.ticket(Origin::Client), &["m"], &[0]).await.unwrap();
     let _loops = node.db.start_loops();
-    assert_eq!(node.db.conditions().get(&Condition::WorkRestarted), None);
+    let problem = || node.db.problems().into_iter().find(|one| one.kind == api::ProblemKind::WorkRestarted);
+    assert_eq!(problem(), None);
     PANICS.store(true, Relaxed);
     until("the condition", async || {
-        let text = node.db.conditions().remove(&Condition::WorkRestarted).unwrap_or_default();
+        let text = problem().unwrap_or_default().cause;
         ["expiry", "series rate", "maintain"].iter().all(|name| text.contains(name))
     })
     .await;

@@ -486,14 +486,16 @@ impl Config {
 
     /// Describes the values that a shell would have expanded. They stay as written, because existing nodes have their
     /// data and zone under those names.
-    pub fn unexpanded(&self) -> impl Iterator<Item = String> {
+    pub fn unexpanded(&self) -> impl Iterator<Item = api::Problem> {
         let is_variable = |rest: &str| rest.starts_with(|c: char| c.is_ascii_uppercase() || "{(".contains(c));
         self.values().filter_map(move |(key, value)| {
             let has_variable = value.split('$').skip(1).any(is_variable) || value.contains("{{");
             let has_home = value.split([',', '=']).any(|item| item == "~" || item.starts_with("~/"));
             (has_variable || has_home).then(|| {
-                let variable = variable(&key);
-                format!("`{key}` is literally {value:?}, because `~` and variables are not expanded; write it out, or set {variable}")
+                let cause =
+                    format!("`{key}` is literally {value:?}, because `~` and variables are not expanded");
+                let fix = format!("write it out, or set {}", variable(&key));
+                api::Problem::new(api::ProblemKind::ConfigurationIgnored, cause, fix).with_reason(key)
             })
         })
     }

@@ -10,15 +10,16 @@ use super::params::Tolerant;
 use crate::app::App;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
-use crate::security::web::Denial;
+use crate::security::web::{Denial, Web};
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
+use axum::http::{HeaderMap, Method, Request, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,18 +48,41 @@ impl Access {
         }
     }
 
-    /// Passes an authorized request to its handler. Rejects other requests without reading the body.
-    pub(super) async fn guard(self, app: &App, request: Request<Body>, next: Next) -> Response {
+    /// Returns whether a request that needs `role` stays within its namespaces.
+    fn is_namespaced(self, role: Role) -> bool {
+        matches!(self, Access::Namespaced(_) | Access::NamespacedSetting)
+            || (self, role) == (Access::ListedSetting, Role::Read)
+    }
+
+    /// Passes an authorized request to the handler of `route`. Rejects other requests without reading the body.
+    pub(super) async fn guard(
+        self,
+        app: &Arc<App>,
+        route: &str,
+        request: Request<Body>,
+        next: Next,
+    ) -> Response {
         let (mut parts, body) = request.into_parts();
         if let Err(error) = self.admit(app, &mut parts).await {
             return challenge(error);
         }
-        let author = match self.role(&parts.method) == Some(Role::Admin) {
-            true => Author::of(app, &parts).await,
-            false => None,
+        let Some(role) = self.role(&parts.method) else {
+            return next.run(Request::from_parts(parts, body)).await;
         };
-        let response = next.run(Request::from_parts(parts, body)).await;
-        author.iter().for_each(|author| author.log(&response));
+        let addressed = self.is_namespaced(role).then(|| Addressed::of(&parts).into_owned());
+        let author = match role {
+            Role::Admin => Author::of(app, &parts, route, addressed.is_some()).await,
+            Role::Read | Role::Write => None,
+        };
+
+        let mut response = next.run(Request::from_parts(parts, body)).await;
+        if let Some(author) = author {
+            response = author.finish(response).await;
+        }
+        // The namespace owns the problem of a limit that its request has reached.
+        if let Some(addressed) = addressed.filter(|_| response.extensions().get::<Rejected>().is_some()) {
+            response.extensions_mut().insert(addressed);
+        }
         response
     }
 
@@ -71,23 +95,16 @@ impl Access {
         }
 
         let caller = request.extensions.get().expect("BUG: a request without its caller");
-        let header = request.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-        let in_url = (header.is_none() && role == Role::Write).then(|| url_credentials(request)).flatten();
-        let authorization = header.or(in_url.as_deref().map(str::as_bytes));
-        let bound = app
-            .security
-            .web()
-            .admit(caller, authorization, role)
+        let web = app.security.web();
+        let authorization = match role {
+            Role::Write => authorization_of_write(&web, &request.headers, &request.uri),
+            Role::Read | Role::Admin => web.authorization(&request.headers),
+        };
+        let bound = web
+            .admit(caller, authorization.as_deref(), role)
             .await
             .map_err(|denial| refusal(denial, role))?;
-        let addressed = Addressed::admit(
-            app,
-            request,
-            bound,
-            role,
-            matches!(self, Access::Namespaced(_) | Access::NamespacedSetting)
-                || (self, role) == (Access::ListedSetting, Role::Read),
-        )?;
+        let addressed = Addressed::admit(app, request, bound, role, self.is_namespaced(role))?;
         if let Some(progress) = progress
             && let Ok(namespace) = addressed.namespace()
         {
@@ -98,14 +115,20 @@ impl Access {
     }
 }
 
-/// Converts the parameters `u` and `p`, which clients of InfluxDB 1 send, to an `Authorization` header.
-fn url_credentials(request: &Parts) -> Option<String> {
+/// Like [`Web::authorization`], but also takes the parameters `u` and `p`, which clients of InfluxDB 1 send.
+pub(super) fn authorization_of_write<'a>(
+    web: &Web,
+    headers: &'a HeaderMap,
+    uri: &Uri,
+) -> Option<Cow<'a, [u8]>> {
     let find = |wanted: &str| {
-        let mut pairs = form_urlencoded::parse(request.uri.query()?.as_bytes());
+        let mut pairs = form_urlencoded::parse(uri.query()?.as_bytes());
         pairs.find_map(|(name, value)| (name == wanted).then_some(value))
     };
-    let pair = find("p").map(|password| format!("{}:{password}", find("u").unwrap_or_default()))?;
-    Some(format!("Basic {}", BASE64_STANDARD.encode(pair)))
+    web.authorization(headers).or_else(|| {
+        let pair = find("p").map(|password| format!("{}:{password}", find("u").unwrap_or_default()))?;
+        Some(format!("Basic {}", BASE64_STANDARD.encode(pair)).into_bytes().into())
+    })
 }
 
 #[derive(Default, serde::Deserialize)]
@@ -123,8 +146,8 @@ pub(super) async fn user(
     addressed: Addressed,
     Tolerant(params): Tolerant<UserParams>,
 ) -> Response {
-    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    match app.security.web().identify(&caller, authorization).await {
+    let web = app.security.web();
+    match web.identify(&caller, web.authorization(&headers).as_deref()).await {
         Ok((_, roles)) if params.sign_in && !roles.allow(Role::Admin) => {
             challenge(refusal(Denial::Anonymous, Role::Admin))
         }
@@ -147,6 +170,12 @@ pub fn refusal(denial: Denial, role: Role) -> ApiError {
         Denial::Certificate => forbidden("this needs a client certificate that `tls_server_config` allows"),
         Denial::Anonymous => unauthorized(&format!("this needs credentials with the role `{role}`")),
         Denial::Wrong => unauthorized("the user, the password or the token is wrong"),
+        Denial::Token(why) => unauthorized(why),
+        Denial::IssuerAbsent => ApiError::busy("the key of this token cannot be fetched from its issuer", 5)
+            .by(Rejected("issuer_absent")),
+        Denial::NoGrant => {
+            forbidden("the token is valid, but its claims match none of the `grants` of its issuer")
+        }
         Denial::Role => forbidden(&format!("these credentials lack the role `{role}`")),
         Denial::TooManyFailures => ApiError::busy("too many wrong credentials came from this address", 5)
             .by(Rejected("failed_logins")),

@@ -49,12 +49,23 @@ pub async fn start_operation(
     if request.dry_run {
         let mut plan = db.cluster.plan_operation(&operation, &request).await?;
         plan.warnings.extend(warn_of_loss(&app, plan.leaving.as_deref()).await);
-        return Ok(answer(&api::PlanAnswer { plan }));
+        return Ok(with_changes(answer(&api::PlanAnswer { plan }), []));
     }
     let mut started = db.cluster.start_operation(id.bytes(), &operation, &request).await?;
     let leaving = started.job.as_ref().and_then(|job| job.leaving.as_deref());
     started.warnings.extend(warn_of_loss(&app, leaving).await);
-    Ok(answer(&started))
+
+    let OperationRequest { node, old, new, factor, lost, .. } = request;
+    let words = [
+        Some(operation),
+        node,
+        old,
+        new,
+        factor.map(|factor| factor.to_string()),
+        lost.then(|| "--lost".to_owned()),
+    ];
+    let words = Vec::from_iter(words.into_iter().flatten());
+    Ok(with_changes(answer(&started), [format!("started `cluster {}`", words.join(" "))]))
 }
 
 /// `POST /api/v1/admin/cluster/throttle`
@@ -67,7 +78,10 @@ pub async fn throttle(
     // An absent rate resets the limit, which a misspelled name must not do.
     let throttle: Throttle = params.parse_with(params.has("bytes_per_second").then_some(&warning))?;
     app.database()?.cluster.throttle(id.bytes(), &throttle).await?;
-    Ok(answer(&throttle))
+    let rate = throttle
+        .bytes_per_second
+        .map_or("the configured rate".to_owned(), |rate| format!("{rate} bytes per second"));
+    Ok(with_changes(answer(&throttle), [format!("limited moves to {rate}")]))
 }
 
 /// `GET /api/v1/admin/jobs`
@@ -97,7 +111,9 @@ pub async fn autopilot(app: Shared, _: NoParams) -> Reply {
 
 /// `POST /api/v1/admin/cluster/autopilot`
 pub async fn pause_autopilot(app: Shared, id: CommandId, Tolerant(request): Tolerant<PauseRequest>) -> Reply {
-    Ok(answer(&app.database()?.cluster.pause_autopilot(id.bytes(), request.paused).await?))
+    let autopilot = app.database()?.cluster.pause_autopilot(id.bytes(), request.paused).await?;
+    let verb = if request.paused { "paused" } else { "resumed" };
+    Ok(with_changes(answer(&autopilot), [format!("{verb} the autopilot")]))
 }
 
 /// `POST /api/v1/admin/cluster/lease`
@@ -130,7 +146,7 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
             |namespace: &str| app.ruler.get().map(|ruler| ruler.expressions(namespace)).unwrap_or_default();
         done.rollups = db.namespaces.preview_rollups(&wanted, &db.usage, rules_of).await?;
     }
-    let changes = done.changes.iter().map(|one| format!("{}.{}={}", one.namespace, one.setting, one.to));
+    let changes = done.changes.iter().map(|one| format!("set {}.{}={}", one.namespace, one.setting, one.to));
     let created = done.created.iter().map(|name| format!("created {name}"));
     Ok(with_changes(answer(&done), created.chain(changes).filter(|_| !dry_run)))
 }
@@ -143,7 +159,7 @@ pub async fn tenancy(app: Shared, _: NoParams) -> Reply {
 /// `POST /api/v1/admin/tenancy`
 pub async fn set_tenancy(app: Shared, id: CommandId, Typed(tenancy): Typed<api::Tenancy>) -> Reply {
     app.database()?.namespaces.set_tenancy(id.bytes(), &tenancy).await?;
-    Ok(with_changes(answer(&tenancy), [tenancy.mode]))
+    Ok(with_changes(answer(&tenancy), [format!("set the tenancy to {}", tenancy.mode)]))
 }
 
 #[derive(serde::Deserialize)]
@@ -161,7 +177,10 @@ pub async fn delete_namespace(
     Typed(request): Typed<DeleteRequest>,
 ) -> Reply {
     match app.database()?.namespaces.delete(id.bytes(), &name, request.delete_series).await {
-        Ok(()) => Ok(answer(&api::NamespaceDeleted { deleted: true })),
+        Ok(()) => {
+            let change = format!("deleted the namespace `{name}`");
+            Ok(with_changes(answer(&api::NamespaceDeleted { deleted: true }), [change]))
+        }
         Err(error @ Error::Invalid(_)) if name != namespace::DEFAULT => {
             Err(ApiError { status: Some(StatusCode::NOT_FOUND), ..error.into() })
         }
@@ -175,7 +194,7 @@ pub async fn purge(app: Shared, Typed(request): Typed<PurgeRequest>) -> Reply {
     let purged = app.database()?.retention.purge(request).await?;
     Ok(with_changes(
         answer(&purged),
-        purged.removes.iter().filter(|_| is_done).map(|one| format!("{}: {one}", one.namespace)),
+        purged.removes.iter().filter(|_| is_done).map(|one| format!("purged {}: {one}", one.namespace)),
     ))
 }
 
@@ -234,13 +253,16 @@ pub async fn create_cluster(app: Shared, Tolerant(request): Tolerant<api::Create
 pub async fn reload(app: Shared, _: NoParams) -> Response {
     match crate::reload::run(&app.config, &app.security) {
         Ok(reloaded) => {
+            let keys = reloaded.changed.join(", ");
             let mut text = String::new();
             for (keys, what) in [(reloaded.changed, "changed"), (reloaded.restart, "after a restart")] {
                 if !keys.is_empty() {
                     text.push_str(&format!("{what}: {}\n", keys.join(", ")));
                 }
             }
-            text.into_response()
+            let change =
+                format!("reloaded the configuration of one node{}", if keys.is_empty() { "" } else { ": " });
+            with_changes(text.into_response(), [change + &keys])
         }
         // Same wording as Prometheus.
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {error:#}\n"))

@@ -1,15 +1,21 @@
-//! Follows a request that may carry samples through all layers, and records it if its sender will drop any.
+//! Follows a request that may carry samples through all layers, and records it if its sender will drop any, or has
+//! to wait.
+//!
+//! The credentials decide who owns the record. Only if they belong to no account does the namespace in the URL.
 
 use super::Rejected;
+use super::access::authorization_of_write;
 use super::namespace::{self, InPath};
 use crate::app::App;
-use crate::refusals::{Refused, printable};
+use crate::problems::{Refused, fix, printable};
+use crate::security::accounts::{Account, Role};
 use crate::security::https::Caller;
+use crate::security::web::Holder;
 use api::RefusalCause as Cause;
 use axum::body::Body;
-use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::http::{Extensions, HeaderMap, Method, Request, StatusCode, Uri, header};
 use axum::response::Response;
-use database::{NamespaceId, Tenancy};
+use database::Tenancy;
 use ingest::{Reason, Stored};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -65,24 +71,25 @@ impl Progress {
     pub fn finish(self, app: &App, caller: &Caller, protocol: &str, error: Option<&Response>) {
         let mut facts = self.0.lock();
         facts.is_write_route = true;
-        if let Some((cause, error)) = facts.loss(error) {
+        if let Some(loss) = facts.loss(error) {
             let sender = describe_client(app, caller, &HeaderMap::new());
-            let namespace = facts.namespace.as_deref();
-            app.overview.refusals.record(Refused {
-                cause,
-                namespace,
-                id: find(app, namespace),
-                sender,
-                route: protocol,
-                error,
-            });
+            let holder = app.security.web().certificate_holder(caller);
+            loss.record(app, facts.namespace.as_deref(), holder, sender, protocol);
         }
     }
 }
 
+/// The reason why a request's samples were not stored.
+struct Loss {
+    cause: Cause,
+    /// See [`api::Problem::reason`].
+    reason: &'static str,
+    error: String,
+}
+
 impl Facts {
-    /// Returns the cause and the error if the sender loses samples. It retries after a status of 500 or above.
-    fn loss<'a>(&'a self, response: Option<&'a Response>) -> Option<(Cause, &'a str)> {
+    /// Returns `None` if all samples were stored, or if the sender retries after a fault of the node.
+    fn loss(&self, response: Option<&Response>) -> Option<Loss> {
         let status = response.map_or(StatusCode::OK, Response::status);
         if let Some((reason, message)) = self.problem.as_ref().filter(|_| !status.is_server_error()) {
             let cause = match reason {
@@ -90,22 +97,100 @@ impl Facts {
                 Reason::Limit | Reason::Rejected(_) => Cause::Limit,
                 _ => Cause::Format,
             };
-            return Some((cause, message));
+            return Some(Loss { cause, reason: reason.as_str(), error: message.clone() });
         }
 
-        let extensions = response.filter(|_| status.is_client_error())?.extensions();
-        if !self.is_write_route || status == StatusCode::METHOD_NOT_ALLOWED {
-            return Some((Cause::Route, "this route takes no samples"));
+        let extensions = response?.extensions();
+        let rejected = extensions.get::<Rejected>();
+        let loss = |cause: Cause, error: &str| {
+            let limit = rejected.filter(|_| matches!(cause, Cause::Limit | Cause::Throttled));
+            Loss { cause, reason: limit.map_or(cause.word(), |limit| limit.0), error: error.to_owned() }
+        };
+        let is_throttled = rejected == Some(&Rejected::RATE);
+        if !status.is_client_error() && !is_throttled {
+            return None;
         }
+        if !self.is_write_route || status == StatusCode::METHOD_NOT_ALLOWED {
+            return Some(loss(Cause::Route, "this route takes no samples"));
+        }
+
         let ErrorText(error) = extensions.get()?;
-        let cause = match (status, extensions.get()) {
+        let cause = match (status, rejected) {
+            _ if is_throttled => Cause::Throttled,
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => Cause::Credentials,
             (StatusCode::NOT_FOUND, _) => Cause::Namespace,
             (_, Some(&Rejected::PLAIN_HTTP)) => Cause::Tls,
             (StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT, _) | (_, Some(_)) => Cause::Limit,
             _ => Cause::Format,
         };
-        Some((cause, error))
+        Some(loss(cause, error))
+    }
+}
+
+impl Loss {
+    /// Records the loss of a request that has named or reached `namespace`.
+    fn record(
+        &self,
+        app: &App,
+        namespace: Option<&str>,
+        holder: Holder,
+        mut sender: api::Client,
+        route: &str,
+    ) {
+        let id = namespace.and_then(|name| app.opened()?.catalog.id(name));
+        let existing = namespace.filter(|_| id.is_some());
+        let owners = match &holder {
+            Holder::Unknown => Vec::from_iter(existing.map(str::to_owned)),
+            Holder::Unchecked => Vec::new(),
+            Holder::Valid(account) | Holder::Invalid(account, _) => {
+                sender.user = Some(account.name.to_string());
+                owners(account, existing)
+            }
+        };
+
+        let mut reason = self.reason;
+        let mut error = &*self.error;
+        let mut fix = fix(self.cause);
+        match &holder {
+            _ if self.cause != Cause::Credentials => {}
+            Holder::Invalid(_, why) => {
+                reason = "invalid_credentials";
+                error = why;
+            }
+            Holder::Valid(account) if account.reach(Role::Write).is_none() => reason = "role",
+            Holder::Valid(account) if !namespace.is_some_and(|name| may_write(account, name)) => {
+                reason = "other_namespace";
+                fix = "correct the namespace's name in the sender's URL or `X-Scope-OrgID`, unless the token is the wrong one";
+            }
+            _ => {}
+        }
+        let cause = self.cause;
+        app.overview.refusals.record(Refused {
+            cause,
+            namespace,
+            id,
+            owners,
+            reason,
+            sender,
+            route,
+            error,
+            fix,
+        });
+    }
+}
+
+fn may_write(account: &Account, namespace: &str) -> bool {
+    account
+        .reach(Role::Write)
+        .is_some_and(|bound| bound.is_none_or(|names| names.iter().any(|name| name == namespace)))
+}
+
+/// Returns the namespaces that own a refusal of `account`, which has named the existing namespace `named`.
+fn owners(account: &Account, named: Option<&str>) -> Vec<String> {
+    let own = Vec::from_iter(account.namespaces().into_iter().cloned());
+    match named {
+        Some(name) if may_write(account, name) || own.iter().any(|one| one == name) => vec![name.to_owned()],
+        _ => own,
     }
 }
 
@@ -134,23 +219,23 @@ impl Attempt {
         Some(Attempt { progress, caller, uri: request.uri().clone(), headers: request.headers().clone() })
     }
 
-    pub fn finish(self, app: &App, response: &Response) {
-        let facts = self.progress.0.lock();
-        let Some((cause, error)) = facts.loss(Some(response)) else { return };
-        if facts.is_write_route || self.resembles_write(response.status()) {
+    /// Records the request if `response` loses or delays its samples.
+    pub fn finish<'a>(self, app: &'a App, response: &Response) -> impl Future<Output = ()> + use<'a> {
+        let status = response.status();
+        let facts = std::mem::take(&mut *self.progress.0.lock());
+        let loss =
+            facts.loss(Some(response)).filter(|_| facts.is_write_route || self.resembles_write(status));
+        async move {
+            let Some(loss) = loss else { return };
+            let web = app.security.web();
+            let authorization = authorization_of_write(&web, &self.headers, &self.uri);
+            let holder = web.holder(&self.caller, authorization.as_deref()).await;
+
             let namespace = facts.namespace.as_deref().or_else(|| self.tenant(app));
-            app.overview.refusals.record(Refused {
-                cause,
-                namespace,
-                id: find(app, namespace),
-                sender: api::Client {
-                    blocked: self.is_repeated(response.status()),
-                    ..describe_client(app, &self.caller, &self.headers)
-                },
-                // Parameters may have secrets.
-                route: self.uri.path(),
-                error,
-            });
+            let blocked = self.is_repeated(status);
+            let sender = api::Client { blocked, ..describe_client(app, &self.caller, &self.headers) };
+            // Parameters may have secrets.
+            loss.record(app, namespace, holder, sender, self.uri.path());
         }
     }
 
@@ -199,19 +284,15 @@ impl Attempt {
     }
 }
 
-fn find(app: &App, namespace: Option<&str>) -> Option<NamespaceId> {
-    app.opened()?.catalog.id(namespace?)
-}
-
 /// Describes the client of a request, after its credentials were checked.
 pub(super) fn describe_client(app: &App, caller: &Caller, headers: &HeaderMap) -> api::Client {
     let text =
         |name: &str| headers.get(name).map(|value| printable(&String::from_utf8_lossy(value.as_bytes())));
-    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    let web = app.security.web();
     api::Client {
         address: caller.address.to_canonical().to_string(),
         forwarded_for: text("x-forwarded-for"),
-        user: app.security.web().known_name(caller, authorization),
+        user: web.known_name(caller, web.authorization(headers).as_deref()),
         agent: text("user-agent"),
         dashboard: text("x-dashboard-uid"),
         blocked: false,

@@ -21,7 +21,7 @@ type Reply = Result<Response, ApiError>;
 /// A request that this node runs, or passes to the node that has its folder.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Call {
+pub(crate) enum Call {
     List(api::ListBackups),
     Create(api::CreateBackup),
     Verify(api::VerifyBackup),
@@ -46,6 +46,34 @@ impl Call {
             Call::Cancel(job) => to_string(&service.cancel(id, *job)?),
         };
         Ok(json.expect("BUG: an answer is not JSON"))
+    }
+
+    /// Describes the change for the record of acts. A location or a selector may have a secret, so it names neither.
+    fn change(&self) -> Option<String> {
+        let name = |backup: &Option<String>| {
+            backup.as_ref().map_or("the latest backup".to_owned(), |name| format!("the backup {name}"))
+        };
+        Some(match self {
+            Call::List(_)
+            | Call::Restore(api::RestoreBackup { dry_run: true, .. })
+            | Call::Prune(api::PruneBackups { dry_run: true, .. }) => return None,
+            Call::Create(_) => "started a backup".to_owned(),
+            Call::Verify(request) => format!("started to verify {}", name(&request.backup)),
+            Call::Restore(request) => {
+                let part = if request.selector.is_some() { "some series of " } else { "" };
+                let namespace = request.namespace.as_deref().unwrap_or("all namespaces");
+                let source =
+                    if request.snapshots.is_some() { "snapshots".to_owned() } else { name(&request.backup) };
+                format!("started a restore of {part}{namespace} from {source}")
+            }
+            Call::Prune(request) if request.backup.is_some() => format!("deleted {}", name(&request.backup)),
+            Call::Prune(api::PruneBackups { keep: Some(keep), .. }) => {
+                format!("deleted all backups but the last {keep}")
+            }
+            Call::Prune(_) => "pruned the backups".to_owned(),
+            Call::Schedule(request) => format!("set the interval of backups to {}", request.every),
+            Call::Cancel(job) => format!("canceled the backup job {job}"),
+        })
     }
 }
 
@@ -74,6 +102,11 @@ async fn with_service<T: Send + 'static>(
 }
 
 async fn respond(app: &App, id: Option<&[u8]>, call: Call) -> Reply {
+    let change = call.change();
+    Ok(super::audit::with_changes(run_at_holder(app, id, call).await?, change))
+}
+
+async fn run_at_holder(app: &App, id: Option<&[u8]>, call: Call) -> Reply {
     let command_id = id.map(<[u8]>::to_vec);
     let Some(holder) = folders::holder(app, &call).await else {
         return Ok(raw_data(
@@ -109,9 +142,7 @@ pub async fn verify(app: Shared, id: CommandId, Typed(request): Typed<api::Verif
 }
 
 pub async fn restore(app: Shared, id: CommandId, Typed(request): Typed<api::RestoreBackup>) -> Reply {
-    let change = (!request.dry_run)
-        .then(|| format!("restore of {}", request.namespace.as_deref().unwrap_or("all namespaces")));
-    Ok(super::audit::with_changes(respond(&app, id.bytes(), Call::Restore(request)).await?, change))
+    respond(&app, id.bytes(), Call::Restore(request)).await
 }
 
 pub async fn prune(app: Shared, id: CommandId, Typed(request): Typed<api::PruneBackups>) -> Reply {

@@ -1,6 +1,7 @@
 //! Prometheus-compatible series deletion: `POST /api/v1/admin/tsdb/delete_series` and `/clean_tombstones`.
 
 use super::admin::CommandId;
+use super::audit::with_changes;
 use super::endpoint::Read;
 use super::error::{ApiError, Kind};
 use super::json::{self, Notes, answer};
@@ -62,14 +63,16 @@ pub async fn delete_series(
             .await
             .map_err(|error| not_committed(error.into()))?;
         matched.warnings.extend(harmless);
-        return Ok(super::audit::with_changes(answer(&matched), []));
+        return Ok(with_changes(answer(&matched), []));
     }
     refuse_unless_allowed(&app)?;
+    let change = db.deletions.describe(&scope, &selectors, range).await;
     let warnings = db.deletions.delete(id.bytes(), &scope, &selectors, range).await?;
-    if warnings.is_empty() {
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
-    accepted(warnings.join("; "))
+    let response = match warnings.is_empty() {
+        true => StatusCode::NO_CONTENT.into_response(),
+        false => accepted(warnings.join("; "))?,
+    };
+    Ok(with_changes(response, [change]))
 }
 
 /// Returns the time that was meant, if `ms` was plainly not given in seconds.
@@ -127,7 +130,7 @@ pub(super) fn accepted(warning: String) -> Result<Response, ApiError> {
 }
 
 fn refuse_unless_allowed(app: &App) -> Result<(), ApiError> {
-    let text = "admin APIs disabled: series cannot be deleted on this node unless it is started with --http-delete-series yes";
+    let text = "admin APIs disabled: series cannot be deleted on this node; set `http_delete_series` and reload every node, or start each with --http-delete-series yes";
     if app.config.http_delete_series { Ok(()) } else { Err(ApiError::new(Kind::Unavailable, text)) }
 }
 

@@ -215,6 +215,9 @@ impl IntoResponse for ApiError {
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
+        if self.outcome == Some("unknown") {
+            response.extensions_mut().insert(super::audit::Unconfirmed);
+        }
         response.extensions_mut().insert(ErrorText(self.message));
         response
     }

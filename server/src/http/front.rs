@@ -110,7 +110,7 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
             _ => {
                 let response = next.run(request).await;
                 if let Some(attempt) = attempt {
-                    attempt.finish(&app, &response);
+                    attempt.finish(&app, &response).await;
                 }
                 response
             }

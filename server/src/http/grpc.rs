@@ -105,7 +105,7 @@ async fn export(State(app): State<Arc<App>>, mut request: Request<Body>) -> Resp
     let mut response = count(&app, EXPORT, answer).await;
     warning.report(&app.metrics, EXPORT, &mut response);
     if let Some(attempt) = attempt {
-        attempt.finish(&app, &response);
+        attempt.finish(&app, &response).await;
     }
     *response.status_mut() = StatusCode::OK;
     response

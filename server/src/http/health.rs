@@ -5,6 +5,7 @@ use super::json::Json;
 use super::json_response;
 use super::status::{list_conditions, start_progress};
 use crate::app::{App, Phase};
+use crate::problems::released::is_public;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -24,7 +25,7 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let phase = app.phase();
     let mut conditions = app.conditions();
     if !app.security.web().is_open() {
-        for (_, text) in conditions.iter_mut().filter(|(condition, _)| !condition.is_public()) {
+        for (_, text) in conditions.iter_mut().filter(|(condition, _)| !is_public(**condition)) {
             "`sarsen status` shows the details".clone_into(text);
         }
     }

@@ -6,6 +6,7 @@ use super::params::Params;
 use super::warning::Warning;
 use super::write::{self, Failure, RequestWriter, text};
 use crate::app::App;
+use api::{Problem, ProblemKind};
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, Request, StatusCode, header};
@@ -56,8 +57,11 @@ fn bucket<'a>(app: &App, writer: &RequestWriter, params: &'a Params) -> Option<&
     let namespace = &*writer.ticket.scope.namespace;
     let last = LAST.lock().replace([namespace, bucket].map(str::to_owned));
     if last.is_some_and(|last| last[0] == namespace && last[1] != bucket) {
-        let advice = "Influx senders write to several buckets, whose series mix; `influx_bucket_as_db` keeps them apart by the label `db`";
-        writer.db.writes.detector.suggest(advice, || format!("in `{namespace}`"));
+        writer.db.writes.detector.suggest("influx_bucket_as_db", || {
+            let cause = "Influx senders write to several buckets, whose series mix";
+            let fix = "`influx_bucket_as_db` keeps them apart by the label `db`";
+            Problem::new(ProblemKind::Suggestion, cause, fix).in_namespace(namespace)
+        });
     }
     None
 }

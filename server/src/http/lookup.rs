@@ -6,6 +6,7 @@ use super::json::{self, Json, Notes};
 use super::params::{Params, unescape_label_name};
 use super::query::TRUNCATED;
 use super::text::{Frame, Text};
+use crate::problems::printable;
 use model::{LabelQuery, Labels, Limited};
 
 /// `/api/v1/series`
@@ -89,7 +90,11 @@ fn frame<T>(context: &Context, found: &Limited<T>, asked: usize, ours: usize, ke
     if found.truncated && asked <= ours {
         notes.warnings.push(TRUNCATED.to_string());
     } else if found.truncated {
-        context.app.report_limit(context.request.uri.path(), key);
+        context.app.report_limit(
+            context.request.extensions.get(),
+            &printable(context.request.uri.path()),
+            key,
+        );
         notes.warnings.push(format!("{TRUNCATED} of {ours} (raise `{key}` to allow more)"));
     }
     json::success_frame("[", Json(b"]".into()), &notes)

@@ -5,6 +5,7 @@ use super::namespace::InPath;
 use super::params::Params;
 use super::warning::Warning;
 use crate::app::App;
+use api::{Problem, ProblemKind};
 use axum::http::request::Parts;
 use database::Consistency;
 use serde::Deserialize;
@@ -41,8 +42,12 @@ fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a [u8]> {
 /// Returns whether `m3_compatibility` is on, and otherwise suggests it for this request.
 pub fn is_imitated(app: &App, request: &Parts) -> bool {
     if let Some(db) = app.opened().filter(|_| !app.config.m3_compatibility) {
-        let advice = "a client uses the Influx path, headers or parameters of M3; with `m3_compatibility`, it gets the names, tags and consistency of M3";
-        db.writes.detector.suggest(advice, || request.uri.path().to_owned());
+        db.writes.detector.suggest("m3_compatibility", || {
+            let path = crate::problems::printable(request.uri.path());
+            let cause = format!("a client uses the Influx path, headers or parameters of M3 at {path}");
+            let fix = "with `m3_compatibility`, it gets the names, tags and consistency of M3";
+            Problem::new(ProblemKind::Suggestion, cause, fix)
+        });
     }
     app.config.m3_compatibility
 }

@@ -68,6 +68,7 @@ use axum::routing::{MethodRouter, delete, get, post};
 use database::Database;
 use endpoint::{Handler, Read, TextHandler};
 use error::ApiError;
+use namespace::Addressed;
 use params::NoParams;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -153,6 +154,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/cardinality", read(cardinality::cardinality)),
         ("/api/v1/status/namespaces", get(usage::namespaces)),
         ("/api/v1/status/usage", read_only(usage::metrics)),
+        ("/api/v1/status/problems", get(status::problems)),
         ("/api/v1/status/queries", get(queries::list)),
         ("/api/v1/status/senders", get(status::senders)),
         ("/api/v1/status/user", get(access::user)),
@@ -247,10 +249,16 @@ impl App {
     }
 
     /// Shows in the status and the log that a request has reached a limit of this node. Ignores other reasons.
-    fn report_limit(&self, route: &str, reason: &'static str) {
+    fn report_limit(&self, addressed: Option<&Addressed>, route: &str, reason: &'static str) {
         if reason.starts_with("limits.") {
-            let example = || format!("a request to {route} has reached `{reason}`");
-            self.resources.rejections.record(self.clock.running_ms(), reason, example);
+            let namespace = addressed.and_then(|addressed| addressed.namespace().ok());
+            let namespace = namespace.filter(|name| self.opened().is_some_and(|db| db.catalog.has(name)));
+            self.resources.rejections.record_limit(
+                self.clock.running_ms(),
+                namespace.as_deref(),
+                route,
+                reason,
+            );
         }
     }
 
@@ -265,7 +273,7 @@ pub fn router(app: Arc<App>) -> Router {
         let guarded = move |State(app): State<Arc<App>>, mut request: Request, next| async move {
             let warning = Warning::default();
             request.extensions_mut().insert(warning.clone());
-            let mut response = count(&app, path, access.guard(&app, request, next)).await;
+            let mut response = count(&app, path, access.guard(&app, path, request, next)).await;
             warning.report(&app.metrics, path, &mut response);
             response
         };
@@ -286,6 +294,7 @@ impl Rejected {
     /// Too few replicas or voters have answered. The node cannot know whether the fault is its own.
     const UNAVAILABLE: Rejected = Rejected("unavailable");
     const PLAIN_HTTP: Rejected = Rejected("plain_http");
+    const RATE: Rejected = Rejected("samples_per_second_max");
 }
 
 /// Awaits `answer` and records the request's metrics under its route.
@@ -301,14 +310,12 @@ async fn count(app: &App, path: &'static str, answer: impl Future<Output = Respo
             .insert(axum::http::header::CONNECTION, axum::http::HeaderValue::from_static("close"));
     }
     // Senders drop their samples after a 429, so throttling is sent as 503. It is not a failure of the node.
-    let is_throttled = matches!(
-        response.extensions().get(),
-        Some(Rejected("samples_per_second_max" | "query_concurrency_max"))
-    );
+    let is_throttled =
+        matches!(response.extensions().get(), Some(&Rejected::RATE | Rejected("query_concurrency_max")));
     app.metrics.request(path, if is_throttled { 429 } else { response.status().as_u16() }, started.elapsed());
     if let Some(Rejected(reason)) = response.extensions().get() {
         app.metrics.rejected(path, reason);
-        app.report_limit(path, reason);
+        app.report_limit(response.extensions().get(), path, reason);
     }
     tracing::debug!(
         path,

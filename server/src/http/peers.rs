@@ -2,6 +2,7 @@
 
 use super::backups::{self, Call};
 use crate::app::App;
+use crate::problems::Report;
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
 use serde::de::DeserializeOwned;
@@ -18,8 +19,10 @@ const RUNNING_MAX: usize = 200;
 /// A request that has been authorized. `only` has the namespaces that its client may see.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Question {
+pub(crate) enum Question {
     Report,
+    Acts,
+    NoteAct(api::Act),
     Queries { only: Option<Vec<String>> },
     StopQuery { id: u64, only: Option<Vec<String>> },
     FindBackup { folder: String, backup: Option<String> },
@@ -29,8 +32,11 @@ pub(super) enum Question {
 impl Question {
     fn timeout_ms(&self) -> u64 {
         match self {
-            Question::Report | Question::Queries { .. } | Question::StopQuery { .. } => 2_000,
-            Question::FindBackup { .. } => 5_000,
+            Question::Report
+            | Question::NoteAct(_)
+            | Question::Queries { .. }
+            | Question::StopQuery { .. } => 2_000,
+            Question::Acts | Question::FindBackup { .. } => 5_000,
             Question::Backup { .. } => 120_000,
         }
     }
@@ -61,6 +67,11 @@ impl Question {
         let log = &app.resources.query_log;
         Some(match self {
             Question::Report => encode(&app.report()),
+            Question::Acts => encode(&app.acts.list()),
+            Question::NoteAct(act) => {
+                app.acts.merge([act]);
+                encode(&())
+            }
             Question::Queries { only } => {
                 let mut queries = log.list(only.as_deref());
                 queries.running.truncate(RUNNING_MAX);
@@ -95,8 +106,8 @@ async fn follow(app: Arc<App>) {
     while let Some(db) = app.opened() {
         app.overview.refusals.retain(|id| db.catalog.exists(id));
         let reports = Question::Report.ask_others(&app).await.into_iter();
-        *app.overview.reports.lock() =
-            reports.filter_map(|(node, report)| Some((node.to_string(), report?))).collect();
+        let reports = reports.filter_map(|(node, report)| Some(Report { node: node.to_string(), ..report? }));
+        app.overview.update(&app.report(), reports.collect());
         let sending = db.usage.sending().await;
         *app.overview.sending.lock() = sending;
         tokio::time::sleep(INTERVAL).await;

@@ -1,5 +1,6 @@
 //! The routes that change rules: Mimir's ruler API, in which a "namespace" is a rule file, and Sarsen's own.
 
+use super::audit::with_changes;
 use super::body::{self, Bounds};
 use super::error::{ApiError, Kind};
 use super::json::{Notes, answer, answer_with_notes, raw_data};
@@ -123,8 +124,9 @@ pub async fn put(
     account.keep(PARSING_FACTOR * bytes.len() as u64)?;
     let text = str::from_utf8(&bytes).map_err(|_| ApiError::bad_data("the rule group is not UTF-8"))?;
     let group = block_if(true, || parse_group(&names.file, text))?;
+    let change = format!("set the rules {}: {}", names.file, group.name);
     app.ruler()?.put_group(&namespace, &names.file, group).await?;
-    Ok(accepted())
+    Ok(with_changes(accepted(), [change]))
 }
 
 #[derive(Default, Deserialize)]
@@ -142,7 +144,9 @@ pub async fn delete(
 ) -> Reply {
     let Delete { force } = names.filter(params).parse()?;
     let is_deleted = app.ruler()?.delete(&namespace, &names.file, names.group.as_deref(), force).await?;
-    is_deleted.then(accepted).ok_or_else(|| names.not_found())
+    let change =
+        format!("deleted the rules {}: {}", names.file, names.group.as_deref().unwrap_or("all groups"));
+    is_deleted.then(|| with_changes(accepted(), [change])).ok_or_else(|| names.not_found())
 }
 
 /// `DELETE /prometheus/config/v1/rules/{file}/{group}`. `mimirtool rules sync` deletes every listed group that it does not
@@ -152,7 +156,7 @@ pub async fn delete_unless_managed(app: Shared, tenant: Tenant, names: Path<Name
     let is_explicit = params.has("force");
     match delete(app, tenant, names, params).await {
         Err(error) if error.kind == Kind::Conflict && !is_explicit => {
-            super::deletion::accepted(format!("the group is kept: {}", error.message))
+            Ok(with_changes(super::deletion::accepted(format!("the group is kept: {}", error.message))?, []))
         }
         reply => reply,
     }
@@ -180,7 +184,7 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     let overlap = if is_by_user { find_overlap(&app, &namespace, &load).await } else { None };
     let loaded = app.ruler()?.load(&namespace, &load).await?;
     let describe = |one: &api::GroupChange| {
-        format!("{} {}: {}", if one.to.is_some() { "set" } else { "deleted" }, one.file, one.group)
+        format!("{} the rules {}: {}", if one.to.is_some() { "set" } else { "deleted" }, one.file, one.group)
     };
     let mut notes = Notes { warnings: Vec::from_iter(overlap), ..Notes::default() };
     if !dry_run && app.ruler()?.lacks_alertmanager(&namespace).await {
@@ -188,7 +192,7 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     } else {
         notes.warnings.extend(app.ruler()?.delivery_problem());
     }
-    Ok(super::audit::with_changes(
+    Ok(with_changes(
         answer_with_notes(&loaded, &notes),
         loaded.changes.iter().filter(|_| !dry_run).map(describe),
     ))
@@ -265,5 +269,7 @@ pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Ty
             )?,
         );
     }
-    Ok(answer(&all))
+    let [start, end] = [start_ms, end_ms].map(common::time::print_rfc3339);
+    let change = format!("backfilled the rules {} from {start} to {end}", request.file);
+    Ok(with_changes(answer(&all), (!request.dry_run).then_some(change)))
 }

@@ -9,7 +9,7 @@ use super::socket::Socket;
 use super::target::{Framing, Targets};
 use crate::config::Config;
 use crate::environment;
-use crate::refusals::{Refusals, Refused};
+use crate::problems::{Refusals, Refused};
 use crate::security::Security;
 use crate::security::https::Caller;
 use axum::Router;
@@ -228,7 +228,17 @@ fn report_handshake(options: &Options, address: IpAddr, error: &'static str) {
     options.security.log_failed_handshake(address, error);
     let sender = api::Client { address: address.to_canonical().to_string(), ..Default::default() };
     let cause = api::RefusalCause::Handshake;
-    options.refusals.record(Refused { cause, namespace: None, id: None, sender, route: "TLS", error });
+    options.refusals.record(Refused {
+        cause,
+        namespace: None,
+        id: None,
+        owners: Vec::new(),
+        reason: cause.word(),
+        sender,
+        route: "TLS",
+        error,
+        fix: crate::problems::fix(cause),
+    });
 }
 
 struct SlotPool {

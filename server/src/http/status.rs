@@ -8,13 +8,13 @@ use super::page;
 use super::params::Params;
 use crate::app::{App, Phase};
 use crate::metrics::plain::plain;
+use crate::problems::released::{self, Conditions};
 use crate::time::print_rfc3339;
 use crate::{VERSION, clock};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use cluster_core::safety;
-use database::conditions::Conditions;
 use database::{Cardinality, Stats, namespace};
 use std::sync::Arc;
 
@@ -179,12 +179,18 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
 /// `/api/v1/status/node`: Sarsen's own node status, used by `sarsen status`.
 ///
 /// `brief=true` omits `storage`, whose statistics visit every series under its shard's lock. This matters for the web
-/// UI, which polls every second.
+/// UI, which polls every second. `cluster=true` adds the cluster's status, so that both come from the same node behind
+/// a load balancer.
 pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Response, ApiError> {
     let is_brief = params.flag("brief")?;
     let stats = app.opened().filter(|_| !is_brief).map(|db| db.local.stats());
     let usage = crate::process::Usage::read();
-    let (phase, conditions) = (app.phase(), app.conditions());
+    let phase = app.phase();
+    let problems = app.own_problems();
+    let conditions = app.conditions_of(&problems);
+    let mut notices = released::notices(&problems);
+    let explosion = problems.into_iter().find(|one| one.kind == api::ProblemKind::Explosion);
+    let cluster = params.flag("cluster")?.then(|| cluster_status(&app).ok()).flatten();
     let facts = app.node().map(|node| node.facts());
     Ok(answer(&api::NodeStatus {
         memory: crate::memory::describe(&app.resources.ledger),
@@ -218,9 +224,10 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             read_only: stats.read_only,
             suspect: stats.suspect,
         }),
-        explosion: app.opened().and_then(|db| db.writes.series.explosion()),
-        suggestion: app.opened().and_then(|db| db.writes.detector.suggestion()),
-        rejections: app.resources.rejections.message(app.clock.running_ms()),
+        explosion: explosion.and_then(|problem| problem.explosion),
+        suggestion: notices.remove(api::ProblemKind::Suggestion.notice()),
+        rejections: notices.remove(api::ProblemKind::SamplesRejected.notice()),
+        cluster_status: cluster.map(Box::new),
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))
@@ -228,19 +235,36 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
 
 /// `/api/v1/status/cluster`
 pub async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    Ok(answer(&cluster_status(&app)?))
+}
+
+fn cluster_status(app: &App) -> Result<api::ClusterStatus, ApiError> {
     let status = app.database()?.cluster.status();
-    let notices = app.overview.notices(&status.me, &app.report());
-    Ok(answer(&api::ClusterStatus { notices, senders: app.overview.senders(None), ..status }))
+    let report = app.report();
+    let facts = app.overview.facts(&report, None);
+    let notices = app.overview.notices(&report);
+    Ok(api::ClusterStatus { problems: Some(facts.list()), notices, senders: facts.senders(), ..status })
+}
+
+/// `/api/v1/status/problems`
+pub async fn problems(State(app): State<Arc<App>>, addressed: Addressed) -> Response {
+    let problems = app.overview.facts(&app.report(), addressed.visible().as_deref()).list();
+    let safety = app.opened().map(|db| safety::assess(&db.cluster.view()).0);
+    answer(&api::Problems {
+        safety: safety.map(|safety| api::Safety::from_word(safety.word())).unwrap_or_default(),
+        title: safety.map_or_else(|| app.phase().word().to_uppercase(), |safety| safety.title().to_owned()),
+        problems,
+    })
 }
 
 /// `/api/v1/status/senders`
-pub async fn senders(State(app): State<Arc<App>>, addressed: super::namespace::Addressed) -> Response {
-    answer(&app.overview.senders(addressed.visible().as_deref()))
+pub async fn senders(State(app): State<Arc<App>>, addressed: Addressed) -> Response {
+    answer(&app.overview.facts(&app.report(), addressed.visible().as_deref()).senders())
 }
 
 /// `/api/v1/status/events`
 pub async fn events(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.cluster.events()))
+    Ok(answer(&api::Events { events: app.database()?.cluster.events(), acts: app.acts.list() }))
 }
 
 /// `/api/v1/status/placement`

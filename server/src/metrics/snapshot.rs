@@ -1,7 +1,7 @@
 //! The metrics that are read on each scrape. The doc comments inside `collect!` are their help texts.
 
-use crate::overview::Overview;
-use crate::refusals::CAUSES;
+use crate::problems::released::{Conditions, all_conditions};
+use crate::problems::{CAUSES, Facts, Overview};
 use crate::{VERSION, process, stderr};
 use cluster_core::headroom::Rebuild;
 use cluster_core::health::Problem;
@@ -10,7 +10,6 @@ use cluster_core::safety;
 use cluster_node::Status;
 use cluster_transport::{Kind, Refusal};
 use common::credentials::Expiry;
-use database::conditions::{Condition, Conditions};
 use database::namespace::{DEFAULT, Sending};
 use database::{Database, Resources};
 use model::Share;
@@ -25,10 +24,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+/// Maximum number of problems that have a series.
+const PROBLEMS_MAX: usize = 200;
+
 /// The state that metrics are read from at scrape time.
 pub struct NodeState<'a> {
     pub is_ready: bool,
     pub conditions: Conditions,
+    pub facts: Facts,
     pub certificate_expiry: Option<Expiry>,
     pub clock: &'a Clock,
     pub resources: &'a Resources,
@@ -83,7 +86,8 @@ impl Snapshot {
             snapshot.process(usage);
         }
         snapshot.requests(&node);
-        snapshot.senders(node.overview);
+        snapshot.senders(node.overview, node.facts.senders());
+        snapshot.problems(node.facts.list());
         if let Some(db) = node.database {
             let status = db.cluster.node_status();
             snapshot.storage(db);
@@ -153,8 +157,22 @@ impl Snapshot {
         }
     }
 
-    fn senders(&mut self, overview: &Overview) {
-        let api::Senders { refused, silent } = overview.senders(None);
+    fn problems(&mut self, problems: Vec<api::Problem>) {
+        // Each kind has a series, so that an alert can tell a healthy cluster from a missing metric.
+        let mut values = BTreeMap::from_iter(
+            api::ProblemKind::ALL.iter().map(|kind| ([kind.word(), kind.severity().word(), "", ""], 0)),
+        );
+        for one in problems.iter().take(PROBLEMS_MAX) {
+            let namespace = one.namespace.as_deref().unwrap_or_default();
+            values.insert([one.kind.word(), one.severity.word(), &one.reason, namespace], 1);
+        }
+        collect! { self;
+            /// Whether any node has a problem, for the 200 most severe ones
+            Gauge sarsen_problem{kind, severity, reason, namespace} = values;
+        }
+    }
+
+    fn senders(&mut self, overview: &Overview, api::Senders { refused, silent, .. }: api::Senders) {
         let lasting = |cause| refused.iter().filter(|one| one.lasting && one.cause == cause).count();
         let mut silences = BTreeMap::from([([DEFAULT], 0)]);
         silences.extend(silent.iter().take(100).map(|one| ([&*one.namespace], one.seconds)));
@@ -487,8 +505,8 @@ impl Collector for Snapshot {
         }
         let help = "Whether an abnormal condition is active; the status describes each";
         let mut family = encoder.encode_descriptor("sarsen_condition", help, None, MetricType::Gauge)?;
-        for condition in Condition::ALL {
-            let is_active = ConstGauge::new(u64::from(self.conditions.contains_key(condition)));
+        for condition in all_conditions() {
+            let is_active = ConstGauge::new(u64::from(self.conditions.contains_key(&condition)));
             is_active.encode(family.encode_family(&[("condition", condition.word())])?)?;
         }
         let info = Info::new([("version", VERSION)]);

@@ -46,7 +46,12 @@ pub fn warnings(config: &Config) -> Vec<String> {
         .map(|(key, bytes)| format!("`{key}` is only {bytes} bytes; does it lack a unit such as MiB?"));
     let patterns =
         config.rule_files.unmatched().map(|pattern| format!("`rule_files`: no file matches {pattern}"));
-    token.into_iter().chain(config.unexpanded()).chain(sizes).chain(patterns).collect()
+    token
+        .into_iter()
+        .chain(config.unexpanded().map(|problem| problem.text()))
+        .chain(sizes)
+        .chain(patterns)
+        .collect()
 }
 
 /// Returns the reasons why a node would not start, unless flags or variables complete the configuration.

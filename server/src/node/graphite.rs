@@ -14,6 +14,7 @@ use crate::memory::reserve_body;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
 use crate::security::web::Denial;
+use api::{Problem, ProblemKind};
 use axum::response::IntoResponse;
 use database::{Origin, Rows, Scope};
 use ingest::{Stored, graphite};
@@ -137,8 +138,7 @@ async fn receive(
         }
         if bytes.is_empty() && text.unfinished() > 0 {
             anyhow::ensure!(!app.config.graphite_require_line_end, "the last line has no line end");
-            let advice = "a Graphite connection ended within a line, which is stored although it may be cut off; `graphite_require_line_end` drops such lines";
-            app.opened().inspect(|db| db.writes.detector.suggest(advice, || from.to_string()));
+            suggest_line_ends(app, from);
         }
         text.push(&bytes)?;
         let limits = (app.resources.settings)().ingest;
@@ -149,6 +149,16 @@ async fn receive(
             return Ok(());
         }
     }
+}
+
+fn suggest_line_ends(app: &App, from: SocketAddr) {
+    let Some(db) = app.opened() else { return };
+    db.writes.detector.suggest("graphite_require_line_end", || {
+        let cause = format!(
+            "a Graphite connection from {from} ended within a line, which is stored although it may be cut off"
+        );
+        Problem::new(ProblemKind::Suggestion, cause, "`graphite_require_line_end` drops such lines")
+    });
 }
 
 /// Stores datagrams until `stop` resolves. Those that arrive during a write are stored together.

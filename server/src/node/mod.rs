@@ -31,7 +31,7 @@ use crate::app::App;
 use crate::config::{Config, Sources};
 use crate::ruler::NodeConfiguration;
 use crate::ruler::configured::Loader;
-use crate::{clock, environment, memory, reload, security, systemd};
+use crate::{acts, environment, memory, problems, reload, security, systemd};
 use anyhow::Context;
 use database::Database;
 use listeners::Listeners;
@@ -51,6 +51,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     app.config.read_from(sources);
     app.security.apply(credentials);
     app.supervise("credentials", |app| security::watch(app.security.clone(), app.config.clone()));
+    app.supervise("problems", problems::log);
     let hangups = Arc::new(Mutex::new(signal(SignalKind::hangup())?));
     app.supervise("reload", move |app| reload_on(hangups.clone(), app));
     environment::log(&app.config);
@@ -128,10 +129,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let self_scrape = app.supervise("own metrics", move |app| {
         self_scrape::run(app, http_address.clone(), until(stopped.clone()))
     });
-    app.supervise("conditions", App::refresh_conditions);
+    app.supervise("rule failures", App::follow_rule_failures);
     app.supervise("metadata", App::expire_metadata);
     crate::http::peers::start(&app, &cluster);
-    app.supervise("clock", |app| clock::watch(app.clock.clone()));
+    app.supervise("acts", acts::follow);
 
     let failure = tokio::select! {
         () = signals.next() => None,
@@ -141,6 +142,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         tracing::info!("stopping after `shutdown_delay`, or at the next signal");
         let _ = tokio::time::timeout(app.config.shutdown_delay, signals.next()).await;
     }
+    app.problem_log.update(&app.own_problems());
     app.stop();
     systemd::notify(&[systemd::Stopping, systemd::Status("stopping")]);
     tracing::info!("stopping: waiting for in-flight requests");

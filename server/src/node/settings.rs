@@ -4,6 +4,7 @@
 //! at startup. With more nodes the namespace is authoritative, and a conflicting configuration is a condition.
 
 use crate::config::{Auto, Config, Durability, Retention};
+use api::{Problem, ProblemKind};
 use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
 use cluster_node::Node;
@@ -33,32 +34,35 @@ fn differences(wanted: &Namespace, now: &Namespace) -> String {
 }
 
 /// Describes the configured values that a cluster of several nodes does not use.
-pub fn ignored(config: &Config, view: &View) -> Vec<String> {
+pub fn ignored(config: &Config, view: &View) -> Vec<Problem> {
     let mut all = Vec::from_iter(overridden(config, view));
     if config.retention_bytes.0 > 0 && view.nodes.len() > 1 && !config.retention_bytes_in_cluster {
-        all.push("`retention_bytes` has no effect in a cluster of several nodes; set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`".to_owned());
+        let cause = "`retention_bytes` has no effect in a cluster of several nodes";
+        let fix = "set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`";
+        all.push(Problem::new(ProblemKind::ConfigurationIgnored, cause, fix).with_reason("retention_bytes"));
     }
     all
 }
 
 /// Describes the configured values that differ from the namespace's.
-fn overridden(config: &Config, view: &View) -> Option<String> {
+fn overridden(config: &Config, view: &View) -> Option<Problem> {
     let now = view.namespace();
     let wanted = configured(config, &now).filter(|_| view.nodes.len() > 1)?;
-    Some(format!(
-        "the configuration differs from the namespace `default`, which takes precedence and has {}; run `sarsen ns apply default {}`, or remove the key and restart",
-        differences(&now, &wanted),
+    let cause = format!(
+        "the configuration differs from the namespace `default`, which takes precedence and has {}",
+        differences(&now, &wanted)
+    );
+    let fix = format!(
+        "run `sarsen ns apply default {}`, or remove the key and restart",
         differences(&wanted, &now)
-    ))
+    );
+    Some(Problem::new(ProblemKind::ConfigurationIgnored, cause, fix).with_reason("overridden"))
 }
 
-/// Copies the configured values to the namespace on a single node. In a larger cluster, warns if they differ.
+/// Copies the configured values to the namespace on a single node.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
     if view.nodes.len() > 1 {
-        for text in ignored(config, &view) {
-            tracing::warn!("{text}");
-        }
         return;
     }
     let now = view.namespace();

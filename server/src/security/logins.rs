@@ -5,10 +5,11 @@
 //! queue, so an attacker does not slow down a legitimate client at the same address.
 
 use super::accounts::{Account, Accounts, Fingerprint, fingerprint};
+use super::web::Holder;
 use quick_cache::sync::Cache;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -21,6 +22,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const QUEUES: usize = 256;
 /// Maximum number of cached results, each keyed by address and credentials.
 const KNOWN_MAX: usize = 16_384;
+/// Number of revoked passwords and tokens from which those of earlier reloads are forgotten.
+const REVOKED_MAX: usize = 10_000;
 
 /// The reason why credentials were rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +36,9 @@ pub(super) enum Failure {
 /// Accounts with their result cache and throttling state. Rebuilt whenever the accounts change.
 pub(super) struct Logins {
     pub accounts: Arc<Accounts>,
-    known: Cache<(IpAddr, Fingerprint), Option<Account>>,
+    /// The accounts that reloads have removed. They admit no client, and tell whose sender still uses them.
+    revoked: OnceLock<Arc<Accounts>>,
+    known: Cache<(IpAddr, Fingerprint), Holder>,
     /// Earliest time of the next attempt in each queue.
     queues: Vec<Mutex<Instant>>,
     spread: RandomState,
@@ -46,6 +51,7 @@ impl Logins {
         let now = Instant::now();
         Logins {
             accounts: accounts.into(),
+            revoked: OnceLock::new(),
             known: Cache::new(KNOWN_MAX),
             queues: (0..QUEUES).map(|_| Mutex::new(now)).collect(),
             spread: RandomState::new(),
@@ -53,25 +59,36 @@ impl Logins {
         }
     }
 
+    /// Remembers the accounts that `before` has or had, and that these lack.
+    pub fn inherit(&self, before: &Logins) {
+        let mut revoked = Accounts::default();
+        if let Some(earlier) = before.revoked.get().filter(|earlier| earlier.count() < REVOKED_MAX) {
+            revoked.add_removed(earlier, &self.accounts);
+        }
+        revoked.add_removed(&before.accounts, &self.accounts);
+        self.revoked.get_or_init(|| revoked.into());
+    }
+
     /// Returns the account identified by an `Authorization` header sent from the address `from`.
     pub async fn check(&self, from: IpAddr, header: &[u8]) -> Result<Account, Failure> {
         let key = (network(from), fingerprint(header));
-        let account = match self.known.get(&key) {
+        let holder = match self.known.get(&key) {
             Some(known) => known,
             None => self.verify(key, header).await?,
         };
-        if account.is_none() {
-            sleep(PAUSE).await;
+        if let Holder::Valid(account) = holder {
+            return Ok(account);
         }
-        account.ok_or(Failure::Wrong)
+        sleep(PAUSE).await;
+        Err(Failure::Wrong)
     }
 
-    /// Returns the account that [`Logins::check`] has cached.
-    pub fn known(&self, from: IpAddr, header: &[u8]) -> Option<Account> {
-        self.known.get(&(network(from), fingerprint(header)))?
+    /// Returns the result that [`Logins::check`] has cached.
+    pub fn known(&self, from: IpAddr, header: &[u8]) -> Holder {
+        self.known.get(&(network(from), fingerprint(header))).unwrap_or(Holder::Unchecked)
     }
 
-    async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Account>, Failure> {
+    async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Holder, Failure> {
         let queue = &self.queues[self.spread.hash_one(key.0) as usize % QUEUES];
         let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::TooManyFailures)?;
         if let Some(known) = self.known.get(&key) {
@@ -81,18 +98,22 @@ impl Logins {
         let core = self.core.clone().acquire_owned().await.expect("BUG: never closed");
         // Set the delay before verifying, so that a client cannot avoid it by disconnecting.
         *next = Instant::now() + PAUSE;
-        let (accounts, header) = (self.accounts.clone(), header.to_vec());
+        let accounts = self.accounts.clone();
+        let revoked = self.revoked.get().cloned().unwrap_or_default();
+        let header = header.to_vec();
         let verifying = tokio::task::spawn_blocking(move || {
             let _core = core;
-            accounts.verify(&header)
+            let revoked =
+                || Some(Holder::Invalid(revoked.verify(&header)?, "the password or token has been revoked"));
+            accounts.verify(&header).map(Holder::Valid).or_else(revoked).unwrap_or(Holder::Unknown)
         });
-        let account = verifying.await.map_err(|_| Failure::TooManyFailures)?;
-        match account {
-            Some(_) => *next = Instant::now(),
-            None => tracing::warn!(from = %key.0, "a client sent wrong credentials"),
+        let holder = verifying.await.map_err(|_| Failure::TooManyFailures)?;
+        match holder {
+            Holder::Valid(_) => *next = Instant::now(),
+            _ => tracing::warn!(from = %key.0, "a client sent wrong credentials"),
         }
-        self.known.insert(key, account.clone());
-        Ok(account)
+        self.known.insert(key, holder.clone());
+        Ok(holder)
     }
 }
 
@@ -115,7 +136,7 @@ mod tests {
         accounts.add_token("sender", "working", Role::Write.into(), None).unwrap();
         accounts.add_token("admin", "guess99", Role::Admin.into(), None).unwrap();
         let (logins, from) = (Arc::new(Logins::new(accounts)), IpAddr::from([192, 0, 2, 1]));
-        assert_eq!(logins.check(from, b"Bearer working").await.unwrap().roles, Role::Write.into());
+        assert_eq!(logins.check(from, b"Bearer working").await.unwrap().roles(), Role::Write.into());
         let mut guesses = tokio::task::JoinSet::new();
         for number in 0..100 {
             let logins = logins.clone();

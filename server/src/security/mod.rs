@@ -5,6 +5,7 @@
 pub mod accounts;
 pub mod https;
 mod logins;
+mod oidc;
 mod peers;
 mod rate;
 pub mod web;
@@ -12,9 +13,9 @@ pub mod web;
 use crate::config::{ClusterTls, Config, Secret};
 use crate::reload::LiveConfig;
 use anyhow::ensure;
+use api::{Problem, ProblemKind};
 use cluster_transport::tls::{Provided, Tls};
 use common::credentials::{Expiry, Files};
-use database::conditions::{Condition, Conditions};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -88,6 +89,7 @@ impl Security {
         if next.web.turns_off(&self.loaded.read().web) {
             tracing::warn!("the reload has removed protection from the HTTP port; check `web_config_file`");
         }
+        next.web.inherit(&self.web());
         let mut loaded = self.loaded.write();
         if let Some(Some(tls)) = self.peers.get() {
             tls.credentials.provide(next.provided.clone());
@@ -105,43 +107,50 @@ impl Security {
         }
     }
 
-    /// Returns the active security conditions: missing protection, expiring certificates and invalid files.
-    pub fn conditions(&self, config: &Config) -> Conditions {
-        let is_open = !config.http_listen.is_loopback() && self.web().is_open();
-        let open = is_open.then(|| {
-        format!(
-            "{} has no authentication: every client that reaches it can read, write and administer; set `web_config_file`",
-            config.http_listen.0
-        )
-    });
-        let in_clear = self.peers.get().and_then(Option::as_ref).map_or(0, |tls| tls.peers_in_clear().len());
-        let clear = if config.cluster_tls == ClusterTls::Off && !config.cluster_listen.is_loopback() {
-            Some(
-                "samples and the join token travel unencrypted between nodes, since `cluster_tls` is off"
-                    .to_owned(),
-            )
-        } else {
-            (in_clear > 0).then(|| {
-                format!(
-                    "{in_clear} of the other nodes talk without TLS; upgrade them, then change the join token"
-                )
-            })
-        };
+    /// Returns the current problems: missing protection, expiring certificates, invalid files and absent issuers.
+    pub fn problems(&self, config: &Config) -> Vec<Problem> {
+        let web = self.web();
+        let mut problems = Vec::from_iter(web.issuers().iter().filter_map(|issuer| issuer.keys.problem()));
+        problems.extend(self.unencrypted(config));
+
+        if !config.http_listen.is_loopback() && web.is_open() {
+            let cause = format!(
+                "{} has no authentication: every client that reaches it can read, write and administer",
+                config.http_listen.0
+            );
+            problems.push(Problem::new(ProblemKind::Unauthenticated, cause, "set `web_config_file`"));
+        }
+        if let Some(text) = self.expiry().and_then(|expiry| expiry.warning(crate::time::now().0 / 1000)) {
+            problems.push(Problem::from_message(ProblemKind::CertificateExpiring, &text));
+        }
         // Unauthenticated clients can read this message, so it must not include the error's details.
-        let load_error = self.load_error.lock().is_some().then(|| {
-        "changed certificates or credentials cannot be used, and the previous ones remain in use; the node's log has the cause"
-            .to_owned()
-    });
-        let all = [
-            (Condition::Unauthenticated, open),
-            (Condition::Unencrypted, clear),
-            (
-                Condition::CertificateExpiring,
-                self.expiry().and_then(|expiry| expiry.warning(crate::time::now().0 / 1000)),
-            ),
-            (Condition::CredentialsInvalid, load_error),
-        ];
-        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
+        if self.load_error.lock().is_some() {
+            let cause =
+                "changed certificates or credentials cannot be used, and the previous ones remain in use";
+            problems.push(Problem::new(
+                ProblemKind::CredentialsInvalid,
+                cause,
+                "the node's log has the cause",
+            ));
+        }
+        problems
+    }
+
+    fn unencrypted(&self, config: &Config) -> Option<Problem> {
+        if config.cluster_tls == ClusterTls::Off && !config.cluster_listen.is_loopback() {
+            let cause =
+                "samples and the join token travel unencrypted between nodes, since `cluster_tls` is off";
+            return Some(Problem::new(
+                ProblemKind::Unencrypted,
+                cause,
+                "turn it on, unless the network encrypts",
+            ));
+        }
+        let in_clear = self.peers.get()?.as_ref()?.peers_in_clear().len();
+        (in_clear > 0).then(|| {
+            let cause = format!("{in_clear} of the other nodes talk without TLS");
+            Problem::new(ProblemKind::Unencrypted, cause, "upgrade them, then change the join token")
+        })
     }
 
     /// Applies changed files once two consecutive polls read the same content, because a partly written file may lack
@@ -166,28 +175,28 @@ impl Security {
         let listing = config.web_config_file.0.as_ref().and_then(|path| Listing::read(path, &mut files));
         let (digest, _) = files.finish();
         let is_settled = std::mem::replace(last_digest, digest.clone()) == digest;
+        let before = self.web();
         let mut loaded = self.loaded.write();
         let is_new = loaded.restricted.as_ref().is_none_or(|(_, applied)| *applied != digest);
         if let Some(listing) = listing.filter(|_| is_settled && is_new) {
-            loaded.restricted = Some((listing.restrict(&loaded.web).into(), digest));
+            let restricted = listing.restrict(&loaded.web);
+            restricted.inherit(&before);
+            loaded.restricted = Some((restricted.into(), digest));
             // Apply the next usable files even if they equal the last ones.
             loaded.digest.clear();
         }
     }
 }
 
-/// Polls the files for changes, and logs each security condition when it appears or its message changes.
+/// Polls the files for changes, and keeps the keys of issuers current.
 pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
     let has_files = config.web_config_file.0.is_some() || config.cluster_tls_ca_file.0.is_some();
     let mut last_digest = Vec::new();
     let mut last_listing_digest = Vec::new();
-    let mut logged = Conditions::new();
     loop {
-        let now = security.conditions(&config);
-        for (condition, text) in now.iter().filter(|(condition, text)| logged.get(condition) != Some(text)) {
-            tracing::warn!(condition = condition.word(), "{text}");
+        for issuer in security.web().issuers() {
+            issuer.keys.refresh_if_due();
         }
-        logged = now;
         tokio::time::sleep(POLL_INTERVAL).await;
         if has_files {
             let security = security.clone();

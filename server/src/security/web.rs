@@ -2,24 +2,29 @@
 //!
 //! Errors give the file and line, and quote no text that could be a misplaced secret.
 
+mod authentication;
 mod listing;
 
+pub use authentication::Holder;
 pub(super) use listing::Listing;
 
-use super::accounts::{Account, Accounts, Bound, Role, Roles};
+use super::accounts::{Accounts, Bound, Role, Roles, bind};
 use super::https::{self, Caller, Https};
-use super::logins::{Failure, Logins};
+use super::logins::Logins;
+use super::oidc::{self, Issuer};
 use super::rate::{self, Rate};
 use anyhow::{Context, Result, bail, ensure};
-use axum::http::{HeaderMap, HeaderName};
+use authentication::Authentication;
+use axum::http::{HeaderMap, HeaderName, header};
 use common::credentials::Files;
 use common::tokens::Grant;
 use common::yaml;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A list of namespaces.
 type Names = Vec<String>;
@@ -44,6 +49,8 @@ struct File<R = Roles> {
     client_certificate_roles: Option<BTreeMap<String, R>>,
     #[serde(deserialize_with = "yaml::present")]
     anonymous_roles: Option<R>,
+    #[serde(deserialize_with = "yaml::present")]
+    oidc: Option<Vec<Spanned<oidc::Section<R>>>>,
     allow_plain_http: bool,
     #[serde(deserialize_with = "yaml::or_default")]
     user_namespaces: BTreeMap<String, Spanned<Names>>,
@@ -88,17 +95,7 @@ pub struct Web {
     rate: Option<Arc<Rate>>,
     /// `None` if authentication is disabled, so that every client has all roles.
     authentication: Option<Authentication>,
-}
-
-struct Authentication {
-    anonymous: Roles,
-    certificates: BTreeMap<String, Roles>,
-    logins: Logins,
-    anonymous_bound: Bound,
-    /// The certificates that are bound to namespaces.
-    certificates_bound: BTreeMap<String, Bound>,
-    /// Whether any user or token is bound to namespaces.
-    has_bound_accounts: bool,
+    digests: OnceLock<Option<BTreeMap<String, u64>>>,
 }
 
 /// The reason why a request was denied.
@@ -112,6 +109,12 @@ pub enum Denial {
     Anonymous,
     /// The credentials are invalid.
     Wrong,
+    /// The token of an issuer is invalid, for the given reason.
+    Token(&'static str),
+    /// The key for a token is not known, and cannot be fetched from its issuer.
+    IssuerAbsent,
+    /// The token of an issuer is valid, but its claims match no grant.
+    NoGrant,
     /// The credentials lack the required role.
     Role,
     /// Too many failed logins came from the client's address.
@@ -178,10 +181,67 @@ impl Web {
         if self.rate.as_deref().is_none_or(Rate::admits) { Ok(bound) } else { Err(Denial::Rate) }
     }
 
-    /// Returns the name of a client whose credentials were recently accepted. Checks nothing.
+    /// Returns the credentials of a request in the form of an `Authorization` header. The header of an issuer comes first.
+    pub fn authorization<'a>(&self, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
+        let mut tokens = self.issuers().iter().filter_map(|issuer| headers.get(issuer.header.as_ref()?));
+        match tokens.find(|token| !token.is_empty()) {
+            Some(token) => Some([b"Bearer ", token.as_bytes()].concat().into()),
+            None => Some(headers.get(header::AUTHORIZATION)?.as_bytes().into()),
+        }
+    }
+
+    pub(super) fn issuers(&self) -> &[Issuer] {
+        self.authentication.as_ref().map_or(&[], |rules| &rules.issuers)
+    }
+
+    /// Takes over the revoked accounts and the keys of issuers from the rules that these replace.
+    pub(super) fn inherit(&self, before: &Web) {
+        if let Some((rules, before)) = self.authentication.as_ref().zip(before.authentication.as_ref()) {
+            rules.inherit(before);
+        }
+    }
+
+    /// Returns a digest of each of the credentials, by its description, or `None` without authentication.
+    pub fn digests(&self) -> Option<&BTreeMap<String, u64>> {
+        self.digests.get_or_init(|| self.authentication.as_ref().map(Authentication::digests)).as_ref()
+    }
+
+    /// Returns the name of a client whose credentials were recently accepted. Does not wait.
     pub fn known_name(&self, caller: &Caller, authorization: Option<&[u8]>) -> Option<String> {
-        let account = || self.authentication.as_ref()?.logins.known(caller.address, authorization?);
-        account().map(|account| account.name.to_string()).or_else(|| caller.names.as_ref()?.first().cloned())
+        match self
+            .authentication
+            .as_ref()
+            .zip(authorization)
+            .map(|(rules, header)| rules.known_holder(caller, header))
+        {
+            Some(Holder::Valid(account)) => Some(account.name.to_string()),
+            _ => caller.names.as_ref()?.first().cloned(),
+        }
+    }
+
+    /// Returns the owner of a request's password or token, or else that of its certificate. Credentials that have not been
+    /// checked yet wait for their turn, because the result would otherwise confirm guesses.
+    pub async fn holder(&self, caller: &Caller, authorization: Option<&[u8]>) -> Holder {
+        let Some(rules) = &self.authentication else { return Holder::Unknown };
+        let mut holder = Holder::Unknown;
+        if let Some(header) = authorization {
+            holder = rules.known_holder(caller, header);
+            if matches!(holder, Holder::Unchecked) {
+                let _ = rules.account(caller, header).await;
+                holder = rules.known_holder(caller, header);
+            }
+        }
+        match holder {
+            Holder::Unknown => self.certificate_holder(caller),
+            holder => holder,
+        }
+    }
+
+    pub fn certificate_holder(&self, caller: &Caller) -> Holder {
+        self.authentication
+            .as_ref()
+            .and_then(|rules| rules.certified(caller))
+            .map_or(Holder::Unknown, Holder::Valid)
     }
 
     /// Returns the name and all roles of a client. Unlike [`Web::admit`], it checks credentials that are not needed.
@@ -190,66 +250,16 @@ impl Web {
         caller: &Caller,
         authorization: Option<&[u8]>,
     ) -> Result<(Option<String>, Roles), Denial> {
-        let names = caller.names.as_deref().unwrap_or_default();
         let Some(rules) = &self.authentication else {
-            return Ok((names.first().cloned(), Role::Admin.into()));
+            return Ok((self.known_name(caller, None), Role::Admin.into()));
         };
-        let roles = rules.anonymous | rules.certified(caller).unwrap_or_default();
+        let certified = rules.certified(caller);
+        let roles = rules.anonymous | certified.as_ref().map(|account| account.roles()).unwrap_or_default();
         let Some(header) = authorization else {
-            return Ok((names.iter().find(|name| rules.certificates.contains_key(*name)).cloned(), roles));
+            return Ok((certified.map(|account| account.name.to_string()), roles));
         };
         let account = rules.account(caller, header).await?;
-        Ok((Some(account.name.to_string()), roles | account.roles))
-    }
-}
-
-impl Authentication {
-    /// Returns whether all bindings of one kind are gone, although a client that was bound in `before` is still admitted.
-    fn unbinds(&self, before: &Authentication) -> bool {
-        !self.has_bound_accounts && self.logins.accounts.keep_any_bound_in(&before.logins.accounts)
-            || self.certificates_bound.is_empty()
-                && before.certificates_bound.keys().any(|name| self.certificates.contains_key(name))
-            || self.anonymous_bound.is_none()
-                && before.anonymous_bound.is_some()
-                && self.anonymous != Roles::default()
-    }
-
-    /// Of the password or token, the certificate and the anonymous roles, the first that has `role` decides.
-    async fn admit(
-        &self,
-        caller: &Caller,
-        authorization: Option<&[u8]>,
-        role: Role,
-    ) -> Result<Bound, Denial> {
-        let has_role = |name: &&String| self.certificates.get(*name).is_some_and(|roles| roles.allow(role));
-        let certified = caller.names.as_deref().unwrap_or_default().iter().find(has_role);
-        let certified = certified.map(|name| self.certificates_bound.get(name).cloned().flatten());
-        let otherwise =
-            certified.or_else(|| self.anonymous.allow(role).then(|| self.anonymous_bound.clone()));
-        // Credentials that cannot change the outcome are not checked.
-        let matters = self.has_bound_accounts || otherwise != Some(None);
-        let Some(header) = authorization.filter(|_| matters) else {
-            return otherwise.ok_or(if self.certified(caller).is_some() {
-                Denial::Role
-            } else {
-                Denial::Anonymous
-            });
-        };
-        let account = self.account(caller, header).await?;
-        account.roles.allow(role).then_some(account.bound).or(otherwise).ok_or(Denial::Role)
-    }
-
-    /// Returns the roles of the client's certificate, if it has a name in `client_certificate_roles`.
-    fn certified(&self, caller: &Caller) -> Option<Roles> {
-        let names = caller.names.as_deref().unwrap_or_default().iter();
-        names.filter_map(|name| self.certificates.get(name).copied()).reduce(|a, b| a | b)
-    }
-
-    async fn account(&self, caller: &Caller, header: &[u8]) -> Result<Account, Denial> {
-        self.logins.check(caller.address, header).await.map_err(|failure| match failure {
-            Failure::Wrong => Denial::Wrong,
-            Failure::TooManyFailures => Denial::TooManyFailures,
-        })
+        Ok((Some(account.name.to_string()), roles | account.roles()))
     }
 }
 
@@ -258,6 +268,7 @@ impl File {
     fn build(self, path: &Path, files: &mut Files) -> Result<Web> {
         let (dir, name) = (path.parent().unwrap_or(path), || path.display().to_string());
         let accounts = self.accounts(path, files)?;
+        let issuers = self.issuers(path, files)?;
         let https = self.tls_server_config.unwrap_or_default().build(dir, files).with_context(name)?;
         let has_users = self.basic_auth_users.as_ref().is_some_and(|users| !users.is_empty());
         let authenticates = has_users
@@ -265,6 +276,7 @@ impl File {
             || self.bearer_tokens.is_some()
             || self.bearer_tokens_dir.is_some()
             || self.client_certificate_roles.is_some()
+            || self.oidc.is_some()
             || self.anonymous_roles.is_some();
         let certificates = self.client_certificate_roles.unwrap_or_default();
         ensure!(
@@ -312,10 +324,29 @@ impl File {
                 certificates,
                 anonymous_bound,
                 certificates_bound,
-                has_bound_accounts: accounts.are_bound(),
+                has_bound_accounts: accounts.are_bound() || issuers.iter().any(Issuer::is_bound),
                 logins: Logins::new(accounts),
+                issuers,
             }),
+            digests: OnceLock::new(),
         })
+    }
+
+    fn issuers(&self, path: &Path, files: &mut Files) -> Result<Vec<Issuer>> {
+        let mut issuers = Vec::<Issuer>::new();
+        for entry in self.oidc.iter().flatten() {
+            let issuer = entry
+                .value
+                .build(path.parent().unwrap_or(path), files)
+                .with_context(|| place(path, entry))?;
+            ensure!(
+                issuers.iter().all(|known| known.name != issuer.name),
+                "{}: an earlier entry has the same issuer; list all its audiences and grants in one",
+                place(path, entry)
+            );
+            issuers.push(issuer);
+        }
+        Ok(issuers)
     }
 
     fn accounts(&self, path: &Path, files: &mut Files) -> Result<Accounts> {
@@ -400,16 +431,6 @@ impl TokenSection {
     }
 }
 
-/// Checks a list of namespaces. An empty list reaches none.
-fn bind(names: Option<&[String]>) -> Result<Bound> {
-    let is_valid = |name: &String| model::namespace::check_name(name).is_ok();
-    ensure!(
-        names.unwrap_or_default().iter().all(is_valid),
-        "a namespace has an invalid name; list each name on its own"
-    );
-    Ok(names.map(Into::into))
-}
-
 /// Formats the file and line of `entry`.
 fn place<T>(path: &Path, entry: &Spanned<T>) -> String {
     format!("{}:{}", path.display(), entry.referenced.line())
@@ -457,7 +478,7 @@ mod tests {
                 assert!(!read(&format!("{key}:{empty}")).unwrap().is_open(), "{key}:{empty}");
             }
         }
-        for text in ["anonymous_roles:", "bearer_tokens_dir:", "bearer_tokens_dir: ''"] {
+        for text in ["anonymous_roles:", "oidc:", "bearer_tokens_dir:", "bearer_tokens_dir: ''"] {
             assert!(!read(text).unwrap().is_open(), "{text}");
         }
         let error = read("basic_auth_users: {a: HASH}\nuser_roles:\n").err().unwrap();
@@ -477,11 +498,13 @@ mod tests {
     fn removing_a_binding_turns_protection_off_unless_its_client_is_removed_too() {
         let root = "bearer_tokens:\n  root: {token: root, roles: [admin]}\n";
         let token = "  a: {token: a, roles: [read], namespaces: [a]}";
+        let grant = "oidc:\n- issuer: https://a.example\n  audience: a\n  grants:\n  - claims: {a: 1}\n    roles: [read]\n";
         for (bound, unbound) in [
             (token, "  a: {token: rotated, roles: [read]}"),
             (token, "  renamed: {token: a, roles: [read]}"),
             ("basic_auth_users: {a: HASH}\nuser_namespaces: {a: [a]}", "basic_auth_users: {a: HASH}"),
             ("anonymous_roles: [read]\nanonymous_namespaces: [a]", "anonymous_roles: [read]"),
+            (&*format!("{grant}    namespaces: [a]"), grant),
         ] {
             let web = |rest: &str| read(&format!("{root}{rest}")).unwrap();
             assert!(web(unbound).turns_off(&web(bound)), "{unbound}");
@@ -528,6 +551,24 @@ mod tests {
                 "use two tokens",
             ),
             ("allow_plain_http: hunter2", "web.yml:1"),
+            ("oidc: [{issuer: hunter2, audience: a, grants: []}]", "web.yml:1: `issuer` must be a URL"),
+            ("oidc: [{issuer: 'http://hunter2.example', audience: a, grants: []}]", "https://"),
+            (
+                "oidc: [{issuer: a, keys_url: 'http://hunter2.example', audience: a, grants: []}]",
+                "`keys_url`",
+            ),
+            ("oidc: [{issuer: 'https://a.example', grants: []}]", "audience"),
+            ("oidc: [{issuer: 'https://a.example', audience: '', grants: []}]", "`audience` is empty"),
+            ("oidc: [{audience: a, grants: []}]", "`issuer` is missing"),
+            ("oidc: [{audience: a, bearer_token_file: hunter2, grants: []}]", "`bearer_token_file`"),
+            (
+                "oidc: [{issuer: 'https://a.example', audience: a, grants: [{claims: {}, roles: [read]}]}]",
+                "no `claims`",
+            ),
+            (
+                "oidc: [{issuer: 'https://a.example', audience: a, grants: []}, {issuer: 'https://a.example', audience: b, grants: []}]",
+                "same issuer",
+            ),
             ("http_server_config: {headers: {a b: hunter2}}", "web.yml:1: invalid HTTP header"),
             ("tls_server_config: {key_file: hunter2}", "`key_file`"),
             ("tls_server_config: {client_auth_type: hunter2}", "RequireAndVerifyClientCert"),

@@ -1,6 +1,7 @@
 //! Runs the dashboards and alert rules in `docs/monitoring` against the metrics of real nodes.
 
 use crate::node::{Node, until};
+use api::ProblemKind;
 use serde_json::Value;
 
 const DASHBOARDS: [&str; 2] = [
@@ -77,17 +78,24 @@ fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
 }
 
 #[test]
-fn every_condition_is_covered_by_an_alert() {
+fn every_kind_of_problem_is_covered_by_an_alert() {
     let node = Node::with(&[("SARSEN_SELF_SCRAPE_INTERVAL", "0")]);
-    // A node has this condition whenever it reports such refusals.
-    let mut lines = "sarsen_sender_refusals_lasting{job=\"writes_refused\",cause=\"route\"} 1\n".to_owned();
-    let words = Vec::from_iter(database::conditions::Condition::ALL.iter().map(|one| one.word()));
-    lines.extend(words.iter().map(|word| format!("sarsen_condition{{job={word:?},condition={word:?}}} 1\n")));
+    // These harm nothing, or only the client that gets the error.
+    let silent = [ProblemKind::Suggestion, ProblemKind::LimitReached];
+    let kinds = ProblemKind::ALL.iter().filter(|kind| !silent.contains(kind));
+    let mut lines = String::new();
+    for kind in kinds.clone() {
+        let (word, severity) = (kind.word(), kind.severity().word());
+        lines += &format!("sarsen_problem{{job={word:?},kind={word:?},severity={severity:?}}} 1\n");
+        if let Some(condition) = kind.condition() {
+            lines += &format!("sarsen_condition{{job={word:?},condition={:?}}} 1\n", condition.word());
+        }
+    }
     assert_eq!(node.post("/api/v1/import/prometheus", &[], lines.as_bytes()).status, 204);
 
     let any = Vec::from_iter(alerts().iter().map(|(_, expr)| format!("({expr})"))).join(" or ");
-    for word in words {
-        let alerted = format!("sarsen_condition{{job={word:?}}} and on (job) ({any})");
+    for word in kinds.map(|kind| kind.word()) {
+        let alerted = format!("sarsen_problem{{job={word:?}}} and on (job) ({any})");
         assert_eq!(has_result(&node, &alerted), Some(true), "no alert covers {word}");
     }
 }

@@ -13,6 +13,7 @@ const CAUSES: Record<RefusalCause, string> = {
   format: "invalid request",
   limit: "limit exceeded",
   samples: "rejected samples",
+  throttled: "they have to wait",
   unknown: "unknown cause",
 };
 

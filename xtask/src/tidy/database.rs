@@ -5,7 +5,6 @@ use super::File;
 /// The modules of `database`, lowest first. A module may import only itself and earlier ones.
 const ORDER: [&str; 11] = [
     "error",
-    "conditions",
     "resources",
     "namespace",
     "read",
@@ -14,6 +13,7 @@ const ORDER: [&str; 11] = [
     "usage",
     "admin",
     "database",
+    "problems",
     "lib",
 ];
 

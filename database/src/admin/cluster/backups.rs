@@ -1,8 +1,11 @@
 //! Converts the state of backups to API types.
 
 use super::Cluster;
+use api::{Problem, ProblemKind};
 use cluster_core::backups::{Job, Stage, Task};
 use cluster_core::view::View;
+
+const SEE_STATUS: &str = "`sarsen backup status` shows why";
 
 impl Cluster {
     pub fn backups(&self) -> api::Backups {
@@ -15,30 +18,24 @@ impl Cluster {
     }
 
     /// Warns if the last good backup has left the cluster with its node.
-    pub(crate) fn missing_backup(&self) -> Option<String> {
-        self.backups().last_is_missing.then(|| {
-            "the last good backup was only in a folder of a node that is gone; run `sarsen backup create` with a shared folder or a bucket".to_owned()
-        })
+    pub(crate) fn missing_backup(&self) -> Option<Problem> {
+        let cause = "the last good backup was only in a folder of a node that is gone";
+        let fix = "run `sarsen backup create` with a shared folder or a bucket";
+        self.backups().last_is_missing.then(|| Problem::new(ProblemKind::BackupMissing, cause, fix))
     }
 
     /// Warns if backups fail. Clients without credentials can read the warning, so it names no location.
-    pub(crate) fn failing_backup(&self) -> Option<String> {
-        self.backups()
-            .failure()
-            .map(|_| "the latest backup or prune fails; `sarsen backup status` shows why".to_owned())
+    pub(crate) fn failing_backup(&self) -> Option<Problem> {
+        let cause = "the latest backup or prune fails";
+        self.backups().failure().map(|_| Problem::new(ProblemKind::BackupFailing, cause, SEE_STATUS))
     }
 
     /// Warns if a scheduled backup is missing.
-    pub(crate) fn overdue_backup(&self) -> Option<String> {
+    pub(crate) fn overdue_backup(&self) -> Option<Problem> {
         let view = self.env.cluster.view();
-        view.details
-            .backups
-            .as_ref()
-            .filter(|backups| view.has_data && backups.is_overdue(self.now_ms()))
-            .map(|_| {
-                "no scheduled backup has succeeded for two intervals; `sarsen backup status` shows why"
-                    .to_owned()
-            })
+        let is_overdue = view.has_data && view.details.backups.as_ref()?.is_overdue(self.now_ms());
+        let cause = "no scheduled backup has succeeded for two intervals";
+        is_overdue.then(|| Problem::new(ProblemKind::BackupOverdue, cause, SEE_STATUS))
     }
 }
 

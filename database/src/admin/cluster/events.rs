@@ -10,8 +10,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 impl Cluster {
-    pub fn events(&self) -> api::Events {
-        api::Events { events: self.history.lock().events().cloned().collect() }
+    pub fn events(&self) -> Vec<Event> {
+        self.history.lock().events().cloned().collect()
     }
 
     /// Records and logs the cluster's events. Never returns.

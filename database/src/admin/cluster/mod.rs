@@ -91,8 +91,8 @@ impl Cluster {
         })
     }
 
-    /// Describes this node's sickness, unless another condition does.
-    pub(crate) fn sickness(&self) -> Option<String> {
+    /// Describes this node's sickness, unless another problem does.
+    pub(crate) fn sickness(&self) -> Option<api::Problem> {
         let view = self.view();
         let is_own = |problem: &Problem| {
             problem.is_sickness() && !matches!(problem, Problem::ReadOnly | Problem::Damaged)
@@ -100,6 +100,7 @@ impl Cluster {
         let problems: Vec<Problem> = view.nodes.get(&view.me)?.problems().filter(is_own).collect();
         let predicates = problems.iter().map(|problem| problem.predicates().0.to_owned());
         let mut text = format!("this node {}", predicates.reduce(|all, one| format!("{all}, and {one}"))?);
+        let mut fix = "check its machine and network, or replace the node";
         if view.is_own_disk_slow() {
             let latency = self.env.cluster.disk_latency();
             // The latency is that of all files, and says little while one of them is stalled.
@@ -107,9 +108,9 @@ impl Cluster {
                 let sync_ms = latency.sync.as_millis();
                 text += &format!(": a sync takes {sync_ms} ms and a read {} ms", latency.read.as_millis());
             }
-            text += "; check the disk, or replace the node";
+            fix = "check the disk, or replace the node";
         }
-        Some(text)
+        Some(api::Problem::new(api::ProblemKind::Sick, text, fix))
     }
 
     /// Returns the cluster node's state and counters.

@@ -9,6 +9,7 @@ use super::Retention;
 use super::steps::{Mode, Order};
 use crate::Error;
 use crate::namespace::Namespace;
+use api::{Problem, ProblemKind};
 use cluster_node::Task;
 use model::rollup::Rule;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ impl Retention {
         }))
     }
 
-    /// Returns the text of the condition. Clients without credentials can read it, so it names no metric.
-    pub(crate) fn failing_rollups(&self) -> Option<String> {
+    /// Returns a problem for each namespace whose rollups keep failing.
+    pub(crate) fn failing_rollups(&self) -> Vec<Problem> {
         let snapshot = self.catalog.snapshot();
         let order = Order { mode: Mode::Grace { ending: None }, now_ms: self.env.clock().now().0 };
         let is_failing = |one: &&Arc<Namespace>| {
@@ -59,10 +60,17 @@ impl Retention {
                 && one.config.rollup_rules().next().is_some()
                 && order.replaces_at(&snapshot.view, one.name()).is_ok()
         };
-        let count = snapshot.namespaces.iter().filter(is_failing).count();
-        (count > 0 && snapshot.view.leader == Some(snapshot.view.me)).then(|| {
-            format!("the rollups of {count} of {} namespaces fail, so raw samples stay past their `keep_raw`; this node's log has the cause", snapshot.namespaces.len())
-        })
+        if snapshot.view.leader != Some(snapshot.view.me) {
+            return Vec::new();
+        }
+
+        let describe = |one: &Arc<Namespace>| {
+            let name = one.name();
+            let cause = format!("the rollups of `{name}` fail, so raw samples stay past their `keep_raw`");
+            Problem::new(ProblemKind::RollupsFailing, cause, "this node's log has the cause")
+                .in_namespace(name)
+        };
+        snapshot.namespaces.iter().filter(is_failing).map(describe).collect()
     }
 
     /// Replaces the raw samples that `order` makes due, as long as the settings are those of `namespace`. A purge

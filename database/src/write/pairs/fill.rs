@@ -10,6 +10,7 @@ use crate::Error;
 use crate::namespace::Namespace;
 use crate::resources::Scope;
 use crate::write::{Origin, Pipeline, Ticket};
+use api::{Problem, ProblemKind};
 use ingest::pairs::{Packed, Part, range_of};
 use ingest::{Counted, Stored};
 use model::{Batch, Labels, SeriesId, Share, Sink, TimeRange};
@@ -25,7 +26,6 @@ const HISTORY_MS: i64 = 900_000;
 /// Time that a stopping node leaves the elected replicas to reach other nodes, and the timeout for its held samples.
 const STOP_DELAY: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-const UNMATCHED: &str = "a standby replica sends series that the elected one lacks, which are stored up to minutes late. If they are different shards, add a label for the shard to `ha_group_labels`";
 
 impl Pipeline {
     /// Completes a write whose unchecked samples are durable. Returns the samples that were accepted but not stored.
@@ -152,8 +152,13 @@ impl Pipeline {
         if let Some(election) = election {
             pairs.held.lock().advance(election, range.max.0);
         } else if is_overdue && sorted.unmatched == rows.series {
-            self.detector
-                .suggest(UNMATCHED, || format!("the replica {replica:?} of {name} in `{namespace}`"));
+            self.detector.suggest("ha_group_labels", || {
+                let cause = format!(
+                    "the standby replica {replica:?} of {name} sends series that the elected one lacks, which are stored up to minutes late"
+                );
+                let fix = "if they are different shards, add a label for the shard to `ha_group_labels`";
+                Problem::new(ProblemKind::Suggestion, cause, fix).in_namespace(namespace)
+            });
         }
 
         let pack = |rest, rows: &Held| self.pack(rest, rows.ticket.clone(), rows.series);

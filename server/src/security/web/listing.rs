@@ -60,6 +60,7 @@ impl Listing {
             headers: web.headers.clone(),
             warnings: Vec::new(),
             rate: web.rate.clone(),
+            digests: Default::default(),
             ..*web
         }
     }
@@ -79,7 +80,9 @@ impl Listing {
         let mut certificates = rules.certificates.clone();
         certificates
             .retain(|name, _| client_certificate_roles.as_ref().is_some_and(|all| all.contains_key(name)));
+        let sections = self.file.oidc.iter().flatten().map(|entry| &entry.value);
         Authentication {
+            issuers: rules.issuers.iter().map(|issuer| issuer.restrict(sections.clone())).collect(),
             anonymous: anonymous_roles
                 .as_ref()
                 .filter(|roles| !roles.is_empty())

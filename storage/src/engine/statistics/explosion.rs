@@ -49,10 +49,15 @@ impl Engine {
     pub fn growth(&self) -> Option<Growth> {
         let qualified = self.admission.refused_metric(&self.budget)?;
         let (namespace, metric) = namespace::unqualify(&qualified);
+        self.growth_of(namespace, metric, EXPLOSION_SERIES_MIN.into())
+    }
+
+    /// Examines the growth of a metric that has at least `series_min` series in memory.
+    pub fn growth_of(&self, namespace: &str, metric: &str, series_min: u64) -> Option<Growth> {
         let of_metric = Matcher::equal(METRIC_NAME, metric);
         let count = |matchers: &[Matcher]| self.count_in_heads(&namespace::confine(namespace, matchers));
         let series = count(std::slice::from_ref(&of_metric))?;
-        if series < u64::from(EXPLOSION_SERIES_MIN) {
+        if series < series_min {
             return None;
         }
 

@@ -14,6 +14,7 @@ use std::ops::AddAssign;
 
 /// The state file with the times at which metrics were last read: `docs/format/reads.md`.
 const READS: &str = "reads";
+const ACTS: &str = "acts";
 /// Maximum number of series per block whose samples are counted for one estimate.
 const SAMPLED_MAX: usize = 16;
 
@@ -152,5 +153,15 @@ impl Engine {
     /// Stores the record of the metrics that queries have read.
     pub fn save_reads(&self, text: &str) -> Result<()> {
         self.dir.write_note(READS, text)
+    }
+
+    /// Returns the text that [`Engine::save_acts`] has stored, unless it is missing or damaged.
+    pub fn saved_acts(&self) -> Option<String> {
+        self.dir.read_note(ACTS, |body| Some(body.to_owned())).ok()?.valid()
+    }
+
+    /// Stores the record of what administrators have done.
+    pub fn save_acts(&self, text: &str) -> Result<()> {
+        self.dir.write_note(ACTS, text)
     }
 }

@@ -84,6 +84,7 @@ const KINDS: &[Kind] = &[
     Kind("scrub", WHOLE, WHOLE),
     Kind("retention", WHOLE, WHOLE),
     Kind("reads", WHOLE, WHOLE),
+    Kind("acts", WHOLE, WHOLE),
     Kind("summarized", WHOLE, WHOLE),
     Kind("snapshots/**", WHOLE, WHOLE),
     Kind("**.tmp", WHOLE, WHOLE),

@@ -1,0 +1,21 @@
+//! The one list of problems, and its views.
+//!
+//! ```text
+//! own ────────┐                       ┌─► list      status, page, `sarsen_problem`
+//! refusals ───┼─► Report ─► overview ─┤
+//! credentials ┘   of each node        └─► released  conditions, notices, senders
+//! ```
+//!
+//! Invariant: a client that is bound to namespaces sees only facts that those namespaces own. The facts are filtered
+//! before they are merged, so no merged text can name another team.
+
+mod credentials;
+mod list;
+mod overview;
+mod own;
+mod refusals;
+pub mod released;
+
+pub use overview::{Facts, Overview, Report};
+pub use own::{ProblemLog, log};
+pub use refusals::{CAUSES, Refusals, Refused, fix, printable};
