@@ -31,7 +31,7 @@ fn a_node_whose_disk_is_nearly_full_says_everywhere_that_it_is_read_only() {
 
     let status = sarsen().args(["status", "--url", &node.url]).output().unwrap();
     let status = String::from_utf8(status.stdout).unwrap();
-    assert!(status.starts_with("READ-ONLY: ") && status.contains("\nread_only "), "{status}");
+    assert!(status.starts_with("READ-ONLY: ") && status.contains("\nCRITICAL read_only: "), "{status}");
 }
 
 #[test]

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that the texts mention, by program.
-const OTHERS: [(&str, &[&str]); 12] = [
+const OTHERS: [(&str, &[&str]); 13] = [
+    ("oauth2-proxy", &["pass-authorization-header"]),
     ("az", &["control-plane-only"]),
     ("prometheus, whose flags have dots", &["web", "storage", "log", "query", "enable-feature"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),

@@ -634,7 +634,7 @@ fn status_shows_what_the_series_limit_of_a_namespace_rejects() {
     until("the status has an example", || {
         node.get("/api/v1/status/node")
             .text()
-            .contains("rejected samples or requests: in `team-a`")
+            .contains("samples of `team-a` are rejected: too many series")
             .then_some(())
     });
 }

@@ -26,7 +26,7 @@ pub fn remote_read(is_streamed: bool) -> Vec<u8> {
 
 /// The read routes whose answers contain no stored series.
 pub const WITHOUT_SERIES: &str = "format_query parse_query rules alerts alertmanagers targets targets/metadata scrape_pools \
-    status/events status/namespaces status/senders \
+    status/events status/namespaces status/problems status/senders \
     features status/buildinfo status/runtimeinfo status/config status/flags status/walreplay status/node status/cluster \
     status/placement status/queries status/user admin/jobs admin/jobs/{id} / /graph /ui/{file} /metrics";
 

@@ -15,6 +15,14 @@ fn backups_and_snapshots_restore_a_node_and_a_cluster() {
     terminal.fill("/srv", terminal.path("srv").display());
     terminal.check("sarsen server --http-delete-series yes", "");
     write(&terminal.client(HTTP), "before");
+    terminal.check("sarsen ns apply team-a retention=30d", "");
+    terminal.check(
+        r#"curl -f -d 'orders{job="api"} 7' http://127.0.0.1:7420/ns/team-a/api/v1/import/prometheus"#,
+        "",
+    );
+    terminal.run(page.through("sarsen backup restore --namespace team-a"));
+    terminal.check("sarsen events --acts", "… deleted the samples of 1 series … in `team-a`");
+    terminal.check("sarsen query instant 'sum(orders)' --namespace team-a", "{} 7 …");
     terminal.run(page.through("sarsen snapshot"));
     write(&terminal.client(HTTP), "later");
     terminal.run(page.through("sarsen server --data-dir /srv/monday"));

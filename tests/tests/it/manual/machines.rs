@@ -81,12 +81,12 @@ fn start_monitor(terminal: &mut Terminal) -> Peer {
     prometheus_with(&terminal.path("monitor"), free_port(), &config, &[])
 }
 
-/// Returns the name of each alert that `query` finds, with its cause or namespace.
+/// Returns the name of each alert that `query` finds, with its reason or namespace.
 fn alerts(monitor: &Peer, query: &str) -> BTreeSet<String> {
     let data = until("an answer", BOUND, || monitor.client.data("/api/v1/query", &[("query", query)]));
     let describe = |series: &serde_json::Value| {
         let labels =
-            ["alertname", "cause", "namespace", "condition"].map(|name| series["metric"][name].as_str());
+            ["alertname", "reason", "namespace", "condition"].map(|name| series["metric"][name].as_str());
         Vec::from_iter(labels.into_iter().flatten()).join(" ")
     };
     data["result"].as_array().expect("a list").iter().map(describe).collect()
@@ -119,9 +119,10 @@ fn refused_and_stopped_senders_raise_alerts_and_a_rolling_restart_does_not() {
         std::thread::park_timeout(left);
     }
     await_result("sum(up) == 3", BOUND);
-    for selector in
-        ["alertstate='firing'", "alertname=~'SarsenWritesRefused|SarsenSendersStopped|SarsenCondition'"]
-    {
+    for selector in [
+        "alertstate='firing'",
+        "alertname=~'SarsenWritesRefused|SarsenSendersStopped|Sarsen(Namespace)?Condition'",
+    ] {
         assert_eq!(alerts(&monitor, &format!("last_over_time(ALERTS{{{selector}}}[1d])")), BTreeSet::new());
     }
 
@@ -137,9 +138,9 @@ fn refused_and_stopped_senders_raise_alerts_and_a_rolling_restart_does_not() {
     });
     for (_, address) in MACHINES {
         for line in [
-            "WRITES REFUSED (credentials, …): Prometheus/… the token is wrong; give the sender…",
-            "WRITES REFUSED (namespace, …): Prometheus/… there is no namespace `taem`…",
-            "NO DATA: the senders of `team` stopped…",
+            "CRITICAL writes_refused: … the token is wrong\nfrom: Prometheus/…\nfix: give the sender…",
+            "CRITICAL writes_refused: … there is no namespace `taem`…\nfrom: Prometheus/…",
+            "WARNING senders_silent in team: the senders of `team` stopped…",
         ] {
             terminal.check(&format!("{SARSEN} status --url https://{address}:7420"), line);
         }

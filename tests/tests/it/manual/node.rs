@@ -80,7 +80,11 @@ fn data_arrives_from_prometheus_and_from_files() {
     let config = scrape_config(&[("node", port)]) + &remote_write;
     let _prometheus = prometheus_with(&terminal.path("peer"), port, &config, &[]);
     terminal.write("FILE", "rain 3\n");
+    terminal.check("sarsen ns apply team-a retention=30d", "");
+    terminal.fill("prometheus:9090", format!("127.0.0.1:{port}"));
+    terminal.check("sarsen query instant 'count(up{job=\"node\"})'", "{} 1 …");
     terminal.run(page.rest());
+    terminal.check("sarsen query instant 'count(up)' --namespace team-a", "{} 1 …");
     terminal.check("sarsen query instant rain", "rain{site=\"berlin\"} 3 …");
 }
 
