@@ -134,6 +134,27 @@ test("markup in names, labels, help and errors stays text", async ({ page, node 
   for (const table of ["By metric", "By label", "By pair"]) await shows(`table[aria-label="${table}"]`);
 });
 
+test("characters that reverse text are shown as escapes", async ({ page, node }) => {
+  // U+2069 would end the isolation of a `<bdi>`.
+  const value = "a\u2069\u202eb";
+  await node.write([`# HELP turned ${value}`, `turned{v="${value}"} 1 ${Date.now() - 60_000}`]);
+  async function shows(where: string) {
+    await expect(page.locator(where).first()).toContainText("a\\u2069\\u202eb");
+    await expect(page.locator("body")).not.toContainText(/\p{Bidi_Control}/u);
+  }
+  await open(page, node, "explore", { metric: "turned" });
+  await shows("section[aria-label=turned] > p");
+  await shows("[aria-label=Legend]");
+  await shows(".chip");
+  await page.locator(".chip").click();
+  await shows(".editor");
+  await button(page, "Table").click();
+  await shows("[aria-label=Result]");
+  await fetch(`${node.url}/api/v1/query?${new URLSearchParams({ query: `turned{v="${value}"} + 1` })}`);
+  await open(page, node, "activity");
+  await shows(".query-text:has-text('+ 1')");
+});
+
 test("query page formats expressions, takes any range and switches to UTC", async ({ page, node }) => {
   await open(page, node, "query", { expr: "sum(vector(1))by(a)", end: "2026-01-02T03:04:05Z" });
   await page.getByRole("button", { name: "Format" }).click();

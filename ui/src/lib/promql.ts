@@ -1,6 +1,7 @@
 // Parses and formats PromQL durations and selectors.
 
 import type { Labels } from "../api/prometheus";
+import { escapeBidi } from "./bidi";
 
 const UNITS = { y: 31_536_000, w: 604_800, d: 86_400, h: 3600, m: 60, s: 1 };
 
@@ -24,7 +25,7 @@ export function printDuration(seconds: number) {
 
 /** Formats labels as a selector. Quotes names that are not valid legacy Prometheus names. */
 export function selector({ __name__: metric = "", ...labels }: Labels) {
-  const quote = JSON.stringify;
+  const quote = (text: string) => escapeBidi(JSON.stringify(text));
   const pairs = Object.entries(labels).map(
     ([name, value]) => `${/^[a-z_]\w*$/i.test(name) ? name : quote(name)}=${quote(value)}`,
   );

@@ -9,7 +9,7 @@ import {
 import { defaultKeymap, history, historyKeymap, insertNewlineAndIndent } from "@codemirror/commands";
 import { bracketMatching } from "@codemirror/language";
 import { setDiagnostics } from "@codemirror/lint";
-import { EditorView, keymap, placeholder } from "@codemirror/view";
+import { EditorView, highlightSpecialChars, keymap, placeholder } from "@codemirror/view";
 import { PromQLExtension } from "@prometheus-io/codemirror-promql";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { DATA_BASE } from "../../api/client";
@@ -68,6 +68,7 @@ export function Editor(props: Props) {
       parent: root,
       doc: props.value,
       extensions: [
+        highlightSpecialChars(),
         // Disable the built-in linter, because errors come from the node's parser.
         promql.activateLinter(false).asExtension(),
         // Preselect no completion, so that Enter runs the query as typed.
