@@ -1,7 +1,7 @@
 // Tests the controls of the graph and its legend.
 
 import type { Page } from "@playwright/test";
-import { shop } from "./support/data";
+import { range, shop } from "./support/data";
 import type { Node } from "./support/node";
 import { button, expect, inspect, open, rows, test } from "./support/test";
 
@@ -55,6 +55,23 @@ test("the legend lists shared labels once, and selects several series", async ({
   await shows(2);
   await button(page, "Show all series").click();
   await shows(3);
+});
+
+test("the legend scrolls through all series, without pages", async ({ page, node }) => {
+  await node.write(range(250).map((n) => `many{n="${1000 + n}"} ${n} ${Date.parse(END)}`));
+  await open(page, node, "query", { expr: "many", end: END, limit: "1000" });
+  const legend = page.locator(".scrolls", { has: page.getByRole("table", { name: "Legend" }) });
+  expect((await legend.boundingBox())!.height).toBeLessThan(400);
+  await expect(button(page, "Next")).toHaveCount(0);
+  await expect(async () => {
+    await legend.press("End");
+    await expect(button(page, '{n="1249"}')).toBeInViewport({ timeout: 1000 });
+  }).toPass();
+  await expect(rows(page, "Legend")).toHaveCount(250);
+  await button(page, "Max").click();
+  await expect(rows(page, "Legend").first()).toContainText("1249");
+  await expect(rows(page, "Legend").first()).toBeInViewport();
+  await inspect(page, "query-legend");
 });
 
 test("the line under the pointer or its legend entry is highlighted", async ({ page, node }) => {

@@ -6,6 +6,7 @@ import type { Series } from "../src/api/prometheus";
 import { buckets } from "../src/charts/buckets";
 import type { TaggedSeries } from "../src/charts/labels";
 import { stack } from "../src/charts/stack";
+import { axisLabels, elapsed } from "../src/lib/format";
 import { selector } from "../src/lib/promql";
 import { shellWord } from "../src/lib/shell";
 import { toCsv } from "../src/pages/query/download";
@@ -70,6 +71,18 @@ test("a CSV cell is never a formula, and numbers stay numbers", () => {
 test("a selector quotes names outside the classic alphabet", () => {
   expect(selector({ __name__: "a:b", c: '"\n' })).toBe('a:b{c="\\"\\n"}');
   expect(selector({ __name__: "a.b", "c.d": "e" })).toBe('{"a.b", "c.d"="e"}');
+});
+
+test("an axis has one notation and distinct labels", () => {
+  expect(axisLabels([0, 0.00008, 0.0001])).toEqual(["0", "8.00e-5", "1.00e-4"]);
+  expect(axisLabels([0.0001, 0.0002, Infinity])).toEqual(["0.0001", "0.0002", "∞"]);
+  expect(axisLabels([1000, 1500])).toEqual(["1K", "1.5K"]);
+  expect(axisLabels([100_001, 100_002])).toEqual(["100001", "100002"]);
+  expect(axisLabels([0.00001001, 0.00001002])).toEqual(["1.001e-5", "1.002e-5"]);
+});
+
+test("whole hours have no decimal", () => {
+  expect([6 * 3600, 2.5 * 3600].map(elapsed)).toEqual(["6 h", "2.5 h"]);
 });
 
 test("a shell reads any quoted name as one unchanged word", () => {

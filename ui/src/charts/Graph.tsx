@@ -1,7 +1,7 @@
 import { useMemo, useState } from "preact/hooks";
 import uPlot from "uplot";
 import type { Labels, Point } from "../api/prometheus";
-import { compact } from "../lib/format";
+import { axisLabels, compact } from "../lib/format";
 import { selector } from "../lib/promql";
 import { SeriesName } from "../parts/SeriesName";
 import { type Column, Table } from "../parts/Table";
@@ -42,11 +42,7 @@ function isolated(values: (number | null)[]) {
   );
 }
 
-/** Formats axis labels compactly, or in full if compact labels would not be distinct. */
-const valueLabels: uPlot.Axis.Values = (_, ticks) => {
-  const labels = ticks.map(compact);
-  return new Set(labels).size === ticks.length ? labels : ticks.map(String);
-};
+const valueLabels: uPlot.Axis.Values = (_, ticks) => axisLabels(ticks);
 
 function draw(lines: Line[]): Drawing {
   return {
@@ -96,18 +92,10 @@ interface Props {
   hidden: [Set<string>, (ids: Set<string>) => void];
   zoom?: Zoom;
   isStacked?: boolean;
-  legendRows?: number;
 }
 
 /** A line graph with a legend, which selects the lines to draw. */
-export function Graph({
-  series,
-  grid,
-  hidden: [hiddenIds, setHiddenIds],
-  zoom,
-  isStacked,
-  legendRows = 10,
-}: Props) {
+export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, isStacked }: Props) {
   const [hoveredId, setHoveredId] = useState<string>();
   const shared = useMemo(() => sharedLabels(series), [series]);
   const lines = useMemo(
@@ -198,7 +186,8 @@ export function Graph({
       <Table
         label="Legend"
         rows={lines}
-        pageSize={legendRows}
+        pageSize={100}
+        isScrolled
         columns={[
           { title: "Series", cell: entry },
           statistic("Min", (values) => Math.min(...values)),

@@ -1,7 +1,7 @@
 import { useContext, useMemo } from "preact/hooks";
 import type uPlot from "uplot";
 import type { Series } from "../api/prometheus";
-import { compact } from "../lib/format";
+import { axisLabels, compact } from "../lib/format";
 import { Dark } from "../lib/theme";
 import { type Bucket, buckets } from "./buckets";
 import { align, type Grid } from "./grid";
@@ -40,7 +40,7 @@ function draw(rows: Bucket[], grid: Grid, color: (count: number) => string): Dra
     yScale: { range: [0, rows.length] },
     yAxis: {
       splits: () => labelled.map((row) => row + 1),
-      values: () => labelled.map((row) => compact(rows[row]!.upper)),
+      values: () => axisLabels(labelled.map((row) => rows[row]!.upper)),
     },
   };
 }

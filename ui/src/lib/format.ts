@@ -9,12 +9,20 @@ export const count = (n: number) => whole.format(n);
 export const plural = (n: number, one: string, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const percent = (share: number) => `${Math.round(share * 100)} %`;
 
+const isScaled = (n: number) => Number.isFinite(n) && n !== 0;
+const needsExponent = (n: number) => isScaled(n) && (Math.abs(n) < 1e-4 || Math.abs(n) >= 1e15);
+
 /** Formats a value with at most four significant digits. */
-export function compact(n: number) {
-  const size = Math.abs(n);
-  return Number.isFinite(n) && n !== 0 && (size < 1e-4 || size >= 1e15)
-    ? n.toExponential(2)
-    : short.format(n).replace("B", "G");
+export const compact = (n: number) =>
+  needsExponent(n) ? n.toExponential(2) : short.format(n).replace("B", "G");
+
+/** Formats the ticks of an axis in one notation, with enough digits to tell them apart. */
+export function axisLabels(ticks: number[]) {
+  const exponential = (digits?: number) => (n: number) =>
+    isScaled(n) ? n.toExponential(digits) : compact(n);
+  const hasExponent = ticks.some(needsExponent);
+  const labels = ticks.map(hasExponent ? exponential(2) : compact);
+  return new Set(labels).size === ticks.length ? labels : ticks.map(hasExponent ? exponential() : String);
 }
 
 export function bytes(n: number) {
@@ -27,7 +35,9 @@ export function elapsed(seconds: number) {
   if (seconds < 1) return `${Number((seconds * 1000).toFixed(1))} ms`;
   if (seconds < 120) return `${Number(seconds.toFixed(1))} s`;
   if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  return seconds < 172_800 ? `${(seconds / 3600).toFixed(1)} h` : `${Math.round(seconds / 86_400)} days`;
+  return seconds < 172_800
+    ? `${Number((seconds / 3600).toFixed(1))} h`
+    : `${Math.round(seconds / 86_400)} days`;
 }
 
 export const IS_UTC = readStored<boolean>("utc", false);

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { count } from "../lib/format";
 
 export interface Column<Row> {
@@ -18,6 +18,8 @@ interface Props<Row> {
   columns: Column<Row>[];
   empty?: string;
   pageSize?: number;
+  /** Whether the rows scroll in a bounded height. The next page is then appended before the end is reached. */
+  isScrolled?: boolean;
   rowKey?: (row: Row) => string | number;
 }
 
@@ -27,8 +29,17 @@ const compare = (a: number | string, b: number | string) =>
   typeof a === "string" ? collator.compare(a, String(b)) : (a || 0) - (Number(b) || 0);
 
 /** A table that renders one page of rows at a time, so that it stays fast with many rows. */
-export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 50, rowKey }: Props<Row>) {
+export function Table<Row>({
+  label,
+  rows,
+  columns,
+  empty = "None.",
+  pageSize = 50,
+  isScrolled,
+  rowKey,
+}: Props<Row>) {
   const [page, setPage] = useState(0);
+  const box = useRef<HTMLDivElement>(null);
   const [sort, setSort] = useState({ id: "", sign: 1 });
   const sorted = useMemo(() => {
     const order = columns.find(({ title, id = title }) => id === sort.id)?.order;
@@ -41,6 +52,7 @@ export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 5
     const toggle = () => {
       setSort({ id, sign: direction ? -sort.sign : numeric ? -1 : 1 });
       setPage(0);
+      box.current?.scrollTo({ top: 0 });
     };
     return (
       <th class={numeric ? "number" : ""} aria-sort={direction}>
@@ -51,11 +63,21 @@ export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 5
 
   const last = Math.ceil(rows.length / pageSize) - 1;
   const current = Math.min(page, last);
-  const from = current * pageSize;
-  const shown = sorted.slice(from, from + pageSize);
+  const from = isScrolled ? 0 : current * pageSize;
+  const shown = sorted.slice(from, (current + 1) * pageSize);
+
+  function appendNearEnd({ currentTarget: box }: { currentTarget: HTMLElement }) {
+    if (box.scrollTop + 2 * box.clientHeight >= box.scrollHeight) setPage(Math.min(current + 1, last));
+  }
+
   return (
     <>
-      <div class="scrolls" tabIndex={0}>
+      <div
+        ref={box}
+        class={isScrolled ? "scrolls bounded" : "scrolls"}
+        tabIndex={0}
+        onScroll={isScrolled ? appendNearEnd : undefined}
+      >
         <table aria-label={label}>
           <thead>
             <tr>{columns.map(heading)}</tr>
@@ -71,7 +93,7 @@ export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 5
           </tbody>
         </table>
       </div>
-      {last > 0 && (
+      {last > 0 && !isScrolled && (
         <div class="row end">
           <small>
             {count(from + 1)}–{count(from + shown.length)} of {count(rows.length)}

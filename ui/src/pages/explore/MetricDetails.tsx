@@ -51,7 +51,7 @@ function Preview({ metric }: { metric: Metric }) {
         (query.view === "heatmap" ? (
           <HeatMap {...result.data} />
         ) : (
-          <Graph {...result.data} hidden={hidden} legendRows={3} />
+          <Graph {...result.data} hidden={hidden} />
         ))}
     </Card>
   );
