@@ -6,7 +6,7 @@ import { Card } from "../parts/Card";
 import { matches, Search } from "../parts/controls";
 import { Pending } from "../parts/Notice";
 
-/** Lists the values of this node's configuration keys: all of them, or those that match `keys`. */
+/** Lists the values of this node's configuration keys: all of them, or those that match `keys` in a folded card. */
 export function ConfigurationCard({ title, note, keys }: { title: string; note: string; keys?: RegExp }) {
   const flags = useLoad(api.flags, []);
   const [search, setSearch] = useState("");
@@ -14,7 +14,7 @@ export function ConfigurationCard({ title, note, keys }: { title: string; note: 
     ([key]) => (keys?.test(key) ?? true) && matches(key, search),
   );
   return (
-    <Card title={title} aside={<small>{note}</small>}>
+    <Card title={title} aside={<small>{note}</small>} isFolded={!!keys}>
       <Search label={`Search ${title.toLowerCase()}`} value={search} onInput={setSearch} />
       <Pending of={flags} />
       <dl class="limits">

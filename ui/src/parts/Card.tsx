@@ -3,14 +3,34 @@
 import type { ComponentChildren } from "preact";
 import type { Tone } from "./Notice";
 
-export function Card(props: { title: string; aside?: ComponentChildren; children: ComponentChildren }) {
+interface Props {
+  title: string;
+  aside?: ComponentChildren;
+  /** Whether only the heading is shown until it is clicked. */
+  isFolded?: boolean;
+  children: ComponentChildren;
+}
+
+export function Card({ title, aside, isFolded, children }: Props) {
+  const heading = (
+    <>
+      <h2>{title}</h2>
+      {aside}
+    </>
+  );
   return (
-    <section class="card" aria-label={props.title}>
-      <header>
-        <h2>{props.title}</h2>
-        {props.aside}
-      </header>
-      {props.children}
+    <section class="card" aria-label={title}>
+      {isFolded ? (
+        <details>
+          <summary>{heading}</summary>
+          <div class="stack">{children}</div>
+        </details>
+      ) : (
+        <>
+          <header>{heading}</header>
+          {children}
+        </>
+      )}
     </section>
   );
 }

@@ -60,7 +60,7 @@ export function MetricCosts({ name }: { name: string }) {
   return (
     <>
       <Warnings of={usage.data} />
-      <Card title={`Largest metrics of ${name}`}>
+      <Card title={`Largest metrics of ${name}`} isFolded>
         <Table<MetricUsage>
           label="Largest metrics"
           rows={metrics}
@@ -68,7 +68,7 @@ export function MetricCosts({ name }: { name: string }) {
           columns={[named("Metric"), SERIES, SIZE, QUERY_TIME]}
         />
       </Card>
-      <Card title={`Largest labels of ${name}`}>
+      <Card title={`Largest labels of ${name}`} isFolded>
         <Table<LabelUsage>
           label="Largest labels"
           rows={labels}
@@ -80,6 +80,7 @@ export function MetricCosts({ name }: { name: string }) {
       {unread && (
         <Card
           title={`Unread metrics of ${name}`}
+          isFolded
           aside={
             <small>
               {plural(unread.count, "metric")} of {bytes(unread.bytes)}, not read for{" "}

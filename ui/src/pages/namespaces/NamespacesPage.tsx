@@ -9,6 +9,7 @@ import { Failure, Pending } from "../../parts/Notice";
 import { type PageProps, POLL_MS } from "../../shell/status";
 import { IsAdmin } from "../../shell/user";
 import { ConfigurationCard } from "../ConfigurationPage";
+import { Allowance } from "./Allowance";
 import { Costs, MetricCosts } from "./Costs";
 import { Review, Settings } from "./Settings";
 
@@ -21,12 +22,14 @@ const TENANCIES = {
 export function NamespacesPage({ params, node }: PageProps) {
   const costs = useLoad(api.costs, [], 30 * POLL_MS);
   const name = params.get("name") ?? (NAMESPACE || (node ? "default" : costs.data?.data[0]?.name));
+  const usage = costs.data?.data.find((one) => one.name === name);
   return (
     <>
+      {!node && usage && <Allowance usage={usage} />}
       <Costs costs={costs} />
       {node && name && <Administration name={name} onChanged={costs.reload} />}
-      {name && <MetricCosts name={name} />}
       {node && <Stored />}
+      {name && <MetricCosts name={name} />}
       {node && (
         <ConfigurationCard
           title="Limits"

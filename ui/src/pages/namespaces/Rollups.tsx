@@ -1,7 +1,7 @@
 // The horizons of a namespace's rollups, the preview of new rules, and suggestions for more.
 
 import type { RolledUp, RollupPreview, RollupSuggestion } from "../../api/types";
-import { bytes, count } from "../../lib/format";
+import { bytes, count, plural } from "../../lib/format";
 import { Card } from "../../parts/Card";
 import { Notice } from "../../parts/Notice";
 import { Table } from "../../parts/Table";
@@ -70,7 +70,11 @@ export function RollupEffects({ previews }: { previews: RollupPreview[] }) {
 
 export function RollupSuggestions({ name, suggestions }: { name: string; suggestions: RollupSuggestion[] }) {
   return (
-    <Card title={`Suggested rollups for ${name}`}>
+    <Card
+      title={`Suggested rollups for ${name}`}
+      aside={<small>{plural(suggestions.length, "metric")}</small>}
+      isFolded
+    >
       <Table
         label="Suggested rollups"
         rows={suggestions}
