@@ -96,13 +96,14 @@ impl<'a> Instances<'a> {
                 _ => Role::Member,
             };
             let node = members.get(name).copied();
-            let awaits_machine =
+            let mut instance = Instance { name, group, claim, pod, node, role, awaits_machine: false };
+            instance.awaits_machine =
                 observed.spec.as_ref().and_then(|spec| spec.group(group)).is_some_and(Group::scales)
                     && role == Role::Member
                     && node.is_none()
                     && claim.is_some_and(|claim| !claim.is_used())
-                    && pod.is_some_and(|pod| pod.unschedulable.is_some());
-            Instance { name, group, claim, pod, node, role, awaits_machine }
+                    && instance.is_unschedulable();
+            instance
         };
         let all = names.into_iter().map(|name| (name, instance(name))).collect();
         Instances { all, observed }
@@ -139,7 +140,7 @@ impl<'a> Instances<'a> {
         let machine = occupant.pod?.machine.as_deref()?;
         let has_volume = |other| holders(self.observed, other).iter().any(|(name, _)| *name == machine);
         let is_home = |other| self.machine(other) == Some(machine) || has_volume(other);
-        self.all.values().find(|it| it.pod.is_some_and(|pod| pod.unschedulable.is_some()) && is_home(it))
+        self.all.values().find(|it| it.is_unschedulable() && is_home(it))
     }
 
     /// Returns the instance's machine, or `None` if it does not exist or the operator may not read Node objects.
@@ -197,6 +198,11 @@ impl<'a> Instance<'a> {
         let others_agree = |(hear, of): (u32, u32)| 2 * hear < of;
         self.node
             .is_some_and(|(_, node)| node.health == Health::Down && node.seen_by.is_some_and(others_agree))
+    }
+
+    /// Returns whether the scheduler finds no machine for the pod.
+    pub fn is_unschedulable(&self) -> bool {
+        self.pod.is_some_and(|pod| pod.unschedulable.is_some())
     }
 
     /// Returns the kind of trouble that the pod reports.

@@ -62,7 +62,7 @@ pub fn gate(draft: &Draft, instance: &Instance) -> gates::Gate {
     let at_risk = |other: &Instance| {
         let (name, machine) = awaited(draft, other)?;
         // A pod that does not fit its free machine may never return.
-        let is_stuck = other.pod.is_some_and(|pod| pod.unschedulable.is_some()) && !is_occupied(draft, name);
+        let is_stuck = other.is_unschedulable() && !is_occupied(draft, name);
         (!is_stuck && draft.spec.group(instance.group).is_none_or(|group| is_in(group, machine)))
             .then(|| format!("its pod is created once {} is back on machine {name}", other.name))
     };

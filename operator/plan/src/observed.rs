@@ -478,8 +478,18 @@ pub struct Database {
     pub copies_without_room: u64,
     /// The throttle of moves in bytes per second, if one is set.
     pub throttle: Option<u64>,
-    /// Whether a node names a cardinality explosion, or may do so. Read only if a group has `maxNodes`.
-    pub has_explosion: bool,
+    /// Read only if a group has `maxNodes`.
+    pub explosion: Explosion,
+}
+
+/// The report of the nodes at their series limit on a cardinality explosion. Later variants take precedence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Explosion {
+    #[default]
+    None,
+    /// A node does not answer, so an explosion cannot be ruled out.
+    Unknown,
+    Named,
 }
 
 /// The database's own judgement of its safety, with its explanation.

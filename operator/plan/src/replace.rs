@@ -259,7 +259,7 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
             None => format!("{} has not joined the database yet", new.name),
             Some(_) => format!("the other nodes cannot reach {} yet", new.name),
         });
-        let unschedulable = new.pod.is_some_and(|pod| pod.unschedulable.is_some());
+        let unschedulable = new.is_unschedulable();
         draft.defer(old.name, if unschedulable { Reason::NoCapacity } else { Reason::Starting }, message);
         if unschedulable {
             vacate(draft, old);

@@ -120,7 +120,7 @@ pub fn database(
         tenancy: None,
         copies_without_room: status.headroom.map_or(0, |headroom| headroom.copies_without_room),
         throttle: status.moves.limit_bytes_per_second,
-        has_explosion: false,
+        explosion: Default::default(),
     })
 }
 

@@ -7,7 +7,7 @@ use super::members::Members;
 use super::{changes, convert, mounts, volumes};
 use crate::api::{SarsenCluster, names};
 use crate::database::{self, Client as Database, Placement};
-use crate::plan::{self, Claim, Observed, Pod, Shared};
+use crate::plan::{self, Claim, Explosion, Observed, Pod, Shared};
 use crate::render::{self, variants};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::ListParams;
@@ -115,8 +115,9 @@ impl Observer {
         Observer::fetch_node_status(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
             Observer::versions(nodes, database, &pods, &mut memory).await;
-            database.has_explosion =
-                cluster.spec.scales() && Observer::has_explosion(nodes, database, &pods).await;
+            if cluster.spec.scales() {
+                database.explosion = Observer::explosion(nodes, database, &pods).await;
+            }
         }
         let now = jiff::Timestamp::now().as_millisecond();
         for (name, pod) in &mut pods {
@@ -342,18 +343,23 @@ impl Observer {
         }
     }
 
-    /// Returns whether a node that refuses series names a cardinality explosion, or does not answer.
-    async fn has_explosion(
+    /// Asks the nodes that refuse series whether they name a cardinality explosion.
+    async fn explosion(
         nodes: &Database,
         database: &plan::Database,
         pods: &BTreeMap<String, Pod>,
-    ) -> bool {
+    ) -> Explosion {
         let refusing = database.nodes.values().filter(|node| node.is_at_series_limit);
         // All nodes have a sample of the same series, so a few of them tell.
         let ips = refusing.filter_map(|node| pods.get(&node.instance)?.ip.as_deref());
         let ask = ips.take(CONCURRENT_REQUESTS_MAX).map(|ip| nodes.get(ip, "/api/v1/status/node"));
         let answers = futures_util::future::join_all(ask).await;
-        answers.into_iter().any(|answer| !answer.is_ok_and(|status| status["explosion"].is_null()))
+        let reports = answers.into_iter().map(|answer| match answer {
+            Ok(status) if status["explosion"].is_null() => Explosion::None,
+            Ok(_) => Explosion::Named,
+            Err(_) => Explosion::Unknown,
+        });
+        reports.max().unwrap_or_default()
     }
 
     /// Queries the node status of the unready pods, or of all pods if `all` is true. `all` is set while the database is

@@ -12,7 +12,7 @@ mod need;
 use super::action::{Note, Reason};
 use super::draft::Draft;
 use super::instances::{Instance, Role};
-use super::observed::{Database, Ms, NodeState, Observed, Scaled};
+use super::observed::{Database, Explosion, Ms, NodeState, Observed, Scaled};
 use super::quantity::bytes;
 use super::rollout;
 use need::{Need, Reading};
@@ -110,11 +110,12 @@ struct Shortage<'a> {
 
 /// Records on the PVCs since when the instances of the `open` groups are short of room. Returns the recorded needs.
 fn record_needs<'a>(draft: &mut Draft<'a>, database: &Database, open: &[&Group]) -> Vec<Shortage<'a>> {
+    let fill_rate = need::fill_rate(database);
     let mut shortages = Vec::new();
     for instance in draft.all() {
         let Some(claim) = instance.claim.filter(|claim| claim.stays()) else { continue };
         let is_open = open.iter().any(|group| group.name == instance.group);
-        let reading = if is_open { need::read(draft, database, &instance) } else { Reading::Room };
+        let reading = if is_open { need::read(draft, database, &instance, fill_rate) } else { Reading::Room };
         match (reading, claim.short_since) {
             (Reading::Room, Some(_)) => drop(draft.note(&instance, Note::Short(false))),
             (Reading::Short(_), None) => drop(draft.note(&instance, Note::Short(true))),
@@ -212,18 +213,17 @@ pub fn summary(draft: &Draft) -> Option<Summary> {
     let observed = draft.observed;
     // A higher maximum would not help a replacement either.
     let is_stranded = |instance: &&Instance| {
-        instance.awaits_machine
-            || instance.role == Role::Replacement
-                && instance.pod.is_some_and(|pod| pod.unschedulable.is_some())
+        instance.awaits_machine || instance.role == Role::Replacement && instance.is_unschedulable()
     };
     if let Some(new) = draft.instances.all.values().find(is_stranded) {
         return limited("NoMachine", format!("no machine has room for {}: add one to its zone", new.name));
     }
 
+    let fill_rate = observed.database.as_ref().map_or(0.0, need::fill_rate);
     let at_limit = |instance: &Instance| {
         let database = observed.database.as_ref()?;
         let group = draft.spec.group(instance.group).filter(|group| !may_grow(draft, database, group))?;
-        let Reading::Short(need) = need::read(draft, database, instance) else { return None };
+        let Reading::Short(need) = need::read(draft, database, instance, fill_rate) else { return None };
         // The figures of a step that is under way will fall.
         let is_final =
             database.jobs.is_empty() && is_complete(draft, group) || database.copies_without_room > 0;
@@ -239,13 +239,18 @@ pub fn summary(draft: &Draft) -> Option<Summary> {
         return limited("MaximumReached", message);
     }
 
-    let (reason, message) = match recorded(observed) {
-        _ if observed.database.as_ref().is_some_and(|database| database.has_explosion) => (
+    let explosion = observed.database.as_ref().map_or(Explosion::None, |database| database.explosion);
+    let (reason, message) = match (explosion, recorded(observed)) {
+        (Explosion::Named, _) => (
             "Explosion",
             "no instance is added for the series of an exploding metric; `sarsen status` names it".into(),
         ),
-        Some(scaled) => ("ScaledOut", describe(scaled)),
-        None => ("None", "no instance was added".into()),
+        (Explosion::Unknown, _) => (
+            "NoAnswer",
+            "no instance is added for series while a node at its series limit does not answer".into(),
+        ),
+        (Explosion::None, Some(scaled)) => ("ScaledOut", describe(scaled)),
+        (Explosion::None, None) => ("None", "no instance was added".into()),
     };
     Some(Summary { is_limited: false, reason, message })
 }

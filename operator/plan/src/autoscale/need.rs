@@ -2,7 +2,7 @@
 
 use crate::draft::Draft;
 use crate::instances::Instance;
-use crate::observed::{Claim, Database, Node};
+use crate::observed::{Claim, Database, Explosion, Node};
 use crate::storage;
 use operator_resources::Span;
 
@@ -69,17 +69,25 @@ impl Need {
     }
 }
 
-pub fn read(draft: &Draft, database: &Database, instance: &Instance) -> Reading {
+/// Returns the rate at which the average node's disk fills, in bytes per second.
+pub fn fill_rate(database: &Database) -> f64 {
+    let written: u64 = database.nodes.values().map(|node| node.samples_per_second).sum();
+    SAMPLE_BYTES * written as f64 * database.factor as f64 / database.nodes.len() as f64
+}
+
+pub fn read(draft: &Draft, database: &Database, instance: &Instance, fill_rate: f64) -> Reading {
     let Some((_, node)) = instance.node.filter(|_| instance.is_up()) else { return Reading::Unknown };
     // More nodes would only give an explosion more room.
-    let is_growth = !database.has_explosion;
+    let is_growth = database.explosion == Explosion::None;
     if database.copies_without_room > 0 && is_growth {
         return Reading::Short(Need::Replicas { count: database.copies_without_room });
     }
 
     let series = node.series_share.filter(|share| *share >= SHARE_MAX && is_growth);
     let is_relieved = instance.claim.is_some_and(|claim| moves_with_shards(claim, node));
-    let disk = || disk(draft, database, node).filter(|_| is_relieved && !storage::can_grow(draft, instance));
+    let disk = || {
+        disk(draft, database, node, fill_rate).filter(|_| is_relieved && !storage::can_grow(draft, instance))
+    };
     match series.map(|share| Need::Series { share }).or_else(disk) {
         Some(need) => Reading::Short(need),
         None if node.series_share.is_some() && node.disk_share.is_some() => Reading::Room,
@@ -94,18 +102,15 @@ fn moves_with_shards(claim: &Claim, node: &Node) -> bool {
     is_own && node.bytes_snapshots <= node.bytes_used / 2
 }
 
-fn disk(draft: &Draft, database: &Database, node: &Node) -> Option<Need> {
+fn disk(draft: &Draft, database: &Database, node: &Node, fill_rate: f64) -> Option<Need> {
     let share = node.disk_share?;
     if share >= SHARE_MAX {
         return Some(Need::Disk { share });
     }
 
-    let written: u64 = database.nodes.values().map(|node| node.samples_per_second).sum();
-    let bytes_per_second =
-        SAMPLE_BYTES * written as f64 * database.factor as f64 / database.nodes.len() as f64;
     let move_s = node.bytes_data / database.throttle.unwrap_or(MOVE_BYTES_PER_SECOND).max(1);
     let until_relief_s = move_s + (super::delay(draft.spec).0 + RELIEF.0) / 1_000;
     let usable = node.bytes_total.saturating_sub(node.bytes_reserved).max(1);
-    let projected = share + bytes_per_second * until_relief_s as f64 / usable as f64;
+    let projected = share + fill_rate * until_relief_s as f64 / usable as f64;
     (projected >= PROJECTED_SHARE_MAX).then_some(Need::Filling { share, projected })
 }

@@ -118,7 +118,7 @@ impl World {
             holds_lease: true,
             backups: Backups::default(),
             verdict: self.verdict(),
-            has_explosion: self.load.is_explosion,
+            explosion: self.load.explosion,
             ..Database::default()
         }
     }

@@ -11,7 +11,7 @@ const SHARE_MAX: f64 = 0.7;
 pub struct Load {
     /// All active series, in series limits of one node.
     pub series: f64,
-    pub is_explosion: bool,
+    pub explosion: Explosion,
     /// The number of instances that the operator has decided on.
     pub scaled_to: u32,
 }
@@ -31,13 +31,16 @@ impl World {
     /// Returns whether a group must still grow.
     pub fn must_grow(&self) -> bool {
         let has_room = |group: &Group| self.wanted(group) < group.max_nodes.unwrap_or(0) as usize;
-        self.series_share() >= SHARE_MAX && !self.load.is_explosion && self.spec.groups.iter().any(has_room)
+        self.series_share() >= SHARE_MAX
+            && self.load.explosion == Explosion::None
+            && self.spec.groups.iter().any(has_room)
     }
 
     /// Changes the load or a maximum.
     pub fn change_load(&mut self, dice: &mut Dice) {
         match dice.below(8) {
-            0 => self.load.is_explosion ^= true,
+            0 if self.load.explosion == Explosion::None => self.load.explosion = Explosion::Named,
+            0 => self.load.explosion = Explosion::None,
             1 => self.spec.groups[dice.below(3)].max_nodes = Some(1 + dice.below(4) as u32),
             _ => self.load.series = dice.below(30) as f64 / 10.0,
         }

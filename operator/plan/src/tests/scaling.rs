@@ -113,10 +113,14 @@ fn spikes_and_explosions_add_nothing() {
         story.steps(1);
     }
 
-    (story.world.load.series, story.world.load.is_explosion) = (0.95, true);
-    story.steps(HOUR);
-    assert!(limit(&story).starts_with("False Explosion"), "{}", limit(&story));
-    story.world.load.is_explosion = false;
+    story.world.load.series = 0.95;
+    for (explosion, reason) in [(Explosion::Named, "False Explosion"), (Explosion::Unknown, "False NoAnswer")]
+    {
+        story.world.load.explosion = explosion;
+        story.steps(HOUR);
+        assert!(limit(&story).starts_with(reason), "{}", limit(&story));
+    }
+    story.world.load.explosion = Explosion::None;
     story.steps(48);
     assert_eq!(sizes(&story), [1, 1, 1]);
 }
