@@ -2,11 +2,13 @@
 
 use crate::render::names::SECRET_KEY;
 use crate::render::security::{MONITOR_KEY, OPERATOR_KEY, Origin, Required};
+use crate::render::sign_in::CA_KEY;
 use common::tokens::{self, Grant, ROLES};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,
 };
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -81,6 +83,9 @@ pub fn validate(required: &Required, data: &BTreeMap<String, Vec<u8>>) -> Result
     match (origin, value(SECRET_KEY), value("tls.crt").zip(value("tls.key"))) {
         (Origin::Variable, ..) => Ok(()),
         (Origin::Tokens, ..) => validate_tokens(data),
+        (Origin::Authority, ..) if !is_authority(&data[CA_KEY]) => {
+            Err(format!("has no valid certificates in {CA_KEY}: use PEM, with its line breaks"))
+        }
         (_, Some(token), _) if !tokens::is_valid(token) || token.len() > 128 => {
             Err("has an invalid token: use at most 128 ASCII characters, without spaces or a final newline"
                 .into())
@@ -111,6 +116,15 @@ pub fn validate_tokens(data: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns whether `pem` has certificates, all of which can be trusted as authorities.
+fn is_authority(pem: &[u8]) -> bool {
+    let Ok(certificates) = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() else {
+        return false;
+    };
+    let (valid, invalid) = RootCertStore::empty().add_parsable_certificates(certificates);
+    valid > 0 && invalid == 0
+}
+
 /// Returns whether `key` is the private key of the first certificate in `chain`. Both are in PEM format.
 fn is_pair(chain: &[u8], key: &[u8]) -> bool {
     let (Ok(leaf), Ok(key)) = (CertificateDer::from_pem_slice(chain), PrivateKeyDer::from_pem_slice(key))
@@ -124,15 +138,18 @@ fn is_pair(chain: &[u8], key: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::render::{sample, security};
+    use serde_json::json;
 
     #[test]
     fn generated_secrets_are_valid_and_edits_that_stop_a_node_are_not() {
         let mut cluster = sample::cluster();
-        cluster.spec.security.authentication = Some(Default::default());
+        let issuer =
+            json!({ "issuer": "https://a.example", "audience": "a", "caSecretName": "a", "grants": [] });
+        cluster.spec.security.authentication = serde_json::from_value(json!({ "oidc": [issuer] })).unwrap();
         cluster.spec.security.tls = Some(Default::default());
         let required = security::required(&cluster);
         let pair = || certificate(Vec::new(), 0).unwrap();
-        let generated = [[(SECRET_KEY.into(), join_token())].into(), tokens(), pair()];
+        let generated = [[(SECRET_KEY.into(), join_token())].into(), tokens(), pair(), pair()];
         for (secret, key, value, error) in [
             (0, "token", "tls-0123\n", "final newline"),
             (0, "token", "", "lacks the key token"),
@@ -147,6 +164,9 @@ mod tests {
             (2, "tls.key", &pair()["tls.key"], "no matching certificate"),
             (2, "tls.crt", "damaged", "no matching certificate"),
             (2, "other", "", ""),
+            (3, "ca.crt", "damaged", "no valid certificates"),
+            (3, "ca.crt", "", "lacks the key ca.crt"),
+            (3, "tls.key", "damaged", ""),
         ] {
             let edited = generated[secret].clone().into_iter().chain([(key.into(), value.into())]);
             let data = edited.map(|(key, text)| (key, text.into_bytes())).collect();

@@ -14,6 +14,7 @@ pub mod names;
 mod namespace;
 mod schema;
 mod security;
+mod sign_in;
 mod status;
 mod template;
 
@@ -24,6 +25,7 @@ pub use duration::{Grace, Span};
 pub use namespace::*;
 pub use schema::crds;
 pub use security::*;
+pub use sign_in::*;
 pub use status::*;
 pub use template::Template;
 

@@ -90,6 +90,12 @@ pub fn object_names(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "array", "maxItems": 16, "x-kubernetes-list-type": "set", "items": name })
 }
 
+/// Returns the schema of a list of the database's namespaces.
+pub fn namespace_names(_: &mut SchemaGenerator) -> Schema {
+    let name = json!({ "type": "string", "maxLength": 150, "pattern": "^[-_.!*'()A-Za-z0-9]+$" });
+    json_schema!({ "type": "array", "minItems": 1, "maxItems": 64, "items": name })
+}
+
 pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",

@@ -1,5 +1,6 @@
 //! `spec.security` of a `SarsenCluster`.
 
+use super::{OidcIssuer, ServiceAccounts};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,16 @@ pub struct Authentication {
     #[serde(default)]
     #[schemars(length(max = 2))]
     pub anonymous_roles: Vec<AnonymousRole>,
+
+    /// Accepts the tokens of this Kubernetes cluster's service accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_accounts: Option<ServiceAccounts>,
+
+    /// Other OpenID Connect issuers whose tokens are accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["issuer"]))]
+    pub oidc: Vec<OidcIssuer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

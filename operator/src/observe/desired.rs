@@ -46,7 +46,11 @@ impl Rendered {
             hashes,
             equivalents,
             objects: render::shared(cluster, budget),
-            problems: render::invalid_settings(&cluster.spec.config),
+            problems: [
+                render::invalid_settings(&cluster.spec.config),
+                render::sign_in::invalid_values(cluster),
+            ]
+            .concat(),
         }
     }
 }
@@ -76,6 +80,7 @@ impl Observer {
         memory: &mut ClusterCache,
     ) {
         self.check_required(cluster, pods, observed).await;
+        observed.wanted.problems.extend(self.check_issuers(cluster).await);
         let rejections = self.check_admission(cluster, observed, memory).await;
         observed.wanted.missing.extend(rejections);
         let budget = plan::budget(observed);

@@ -11,6 +11,7 @@ use crate::render::security::{self, Origin, Required};
 use crate::{render, secrets};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::{Api, ResourceExt};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -95,7 +96,7 @@ impl Observer {
                     "cert-manager has not created the Secret {name} yet: `kubectl describe certificate {}` says why",
                     observed.name
                 ),
-                (Ok(None), Origin::Given | Origin::Variable | Origin::Registry) => {
+                (Ok(None), Origin::Given | Origin::Authority | Origin::Variable | Origin::Registry) => {
                     format!("the {kind} {name} does not exist: create it")
                 }
                 (Ok(None), _) => format!(
@@ -149,6 +150,23 @@ impl Observer {
         }
         memory.admitted = missing.is_empty().then(Instant::now);
         missing
+    }
+
+    /// Returns an error if `oidc` repeats the issuer of `serviceAccounts`, with which a node would not start. Only the API
+    /// server knows that issuer. If it does not tell, the check pod of a rollout finds the mistake.
+    pub(super) async fn check_issuers(&self, cluster: &SarsenCluster) -> Option<String> {
+        let authentication = cluster.spec.security.authentication.as_ref()?;
+        if authentication.service_accounts.is_none() || authentication.oidc.is_empty() {
+            return None;
+        }
+
+        let request = hyper::Request::get("/.well-known/openid-configuration").body(Vec::new()).ok()?;
+        let discovery: Value = self.client.request(request).await.ok()?;
+        let index = authentication.oidc.iter().position(|entry| discovery["issuer"] == entry.issuer)?;
+        Some(format!(
+            "spec.security.authentication.oidc[{index}].issuer is the issuer of this cluster's service accounts: \
+             move its grants to serviceAccounts"
+        ))
     }
 
     async fn fetch(&self, cluster: &SarsenCluster, object: &Shared) -> Result<Option<Found>, kube::Error> {

@@ -24,6 +24,7 @@ mod pod;
 pub(crate) mod sample;
 pub mod security;
 mod shared;
+pub mod sign_in;
 pub mod variants;
 
 pub use claim::claim;

@@ -1,6 +1,8 @@
 //! Renders an instance's pod.
 
-use super::{CLUSTER_PORT, HTTP_PORT, TOKEN_VARIABLE, config, hash, names, owned, security, selector, typed};
+use super::{
+    CLUSTER_PORT, HTTP_PORT, TOKEN_VARIABLE, config, hash, names, owned, security, selector, sign_in, typed,
+};
 use crate::api::{self, Group, SarsenCluster, UserIds};
 use crate::plan::thousandths;
 use k8s_openapi::api::core::v1::Pod;
@@ -97,7 +99,7 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Value {
         let path = format!("{}/{name}", security::MOUNTS);
         mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
     }
-    for (volume, path) in files(cluster) {
+    for (volume, path) in files(cluster).chain(sign_in::volumes(cluster)) {
         mounts.push(json!({ "name": volume["name"], "mountPath": path, "readOnly": true }));
     }
     let drain = json!({ "preStop": { "httpGet": get("/drain") } });
@@ -178,7 +180,7 @@ fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Value> {
     for (name, secret) in security::volumes(cluster) {
         volumes.push(json!({ "name": name, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
     }
-    volumes.extend(files(cluster).map(|(volume, _)| volume));
+    volumes.extend(files(cluster).chain(sign_in::volumes(cluster)).map(|(volume, _)| volume));
     volumes
 }
 

@@ -1,6 +1,6 @@
 //! Renders `spec.security`: Secret volumes, the web configuration, a NetworkPolicy and a cert-manager Certificate.
 
-use super::{CLUSTER_PORT, HTTP_PORT, MANAGER, names, owned, selector};
+use super::{CLUSTER_PORT, HTTP_PORT, MANAGER, names, owned, selector, sign_in};
 use crate::api::{Clients, SarsenCluster};
 use crate::plan::Shared;
 use kube::ResourceExt;
@@ -34,6 +34,8 @@ pub enum Origin {
     Issued,
     /// The user provides the Secret.
     Given,
+    /// The user provides the object, with the certificate authority of an issuer of tokens.
+    Authority,
     /// The user provides the object, for a variable or a file in `podTemplate`.
     Variable,
     /// The user provides the Secret, for pulling the image.
@@ -95,6 +97,9 @@ pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
     if let Some(name) = &cluster.spec.security.backup_key_secret_name {
         require("Secret", name, Origin::Given, &[BACKUP_KEY]);
     }
+    for object in sign_in::authorities(cluster) {
+        require(&object.kind, &object.name, Origin::Authority, &[sign_in::CA_KEY]);
+    }
     for secret in cluster.spec.image_pull_secrets.iter().filter(|secret| !secret.name.is_empty()) {
         require("Secret", &secret.name, Origin::Registry, &[]);
     }
@@ -125,6 +130,10 @@ pub(super) fn web_config(cluster: &SarsenCluster) -> Option<String> {
     if let Some(authentication) = &cluster.spec.security.authentication {
         file.insert("bearer_tokens_dir".into(), format!("{MOUNTS}/{CREDENTIALS_VOLUME}").into());
         file.insert("anonymous_roles".into(), json!(authentication.anonymous_roles));
+    }
+    let issuers = sign_in::entries(cluster);
+    if !issuers.is_empty() {
+        file.insert("oidc".into(), issuers.into());
     }
     if let Some(tls) = &cluster.spec.security.tls {
         let path = |key: &str| format!("{MOUNTS}/{TLS_VOLUME}/{key}");

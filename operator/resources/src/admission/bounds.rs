@@ -75,7 +75,7 @@ fn rules_look_at_bounded_things_only() {
             assert!(schema[bound].is_u64() || is_value_of_a_map, "{bound} of {schema}");
         });
     }
-    assert_eq!(rules, 17);
+    assert_eq!(rules, 18);
 }
 
 fn walk(schema: &Value, visit: &mut impl FnMut(&Value)) {
@@ -122,7 +122,10 @@ fn any_of(schema: &Value) -> BoxedStrategy<Value> {
                 })
                 .collect();
             let more = match schema.get("additionalProperties") {
-                Some(values) => proptest::collection::btree_map("[a-z]{1,5}", any_of(values), 0..3).boxed(),
+                Some(values) => {
+                    let count_min = schema["minProperties"].as_u64().unwrap_or(0) as usize;
+                    proptest::collection::btree_map("[a-z]{1,5}", any_of(values), count_min..3).boxed()
+                }
                 None => Just(Default::default()).boxed(),
             };
             (fields, more)

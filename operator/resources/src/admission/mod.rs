@@ -95,7 +95,7 @@ pub fn check(schema: &Value, value: &Value, path: &str, problems: &mut Vec<Strin
             }
         }
         Value::Object(fields) => {
-            if over("maxProperties", fields.len()) {
+            if over("maxProperties", fields.len()) || under("minProperties", fields.len()) {
                 problem(format!("{} fields", fields.len()));
             }
             let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);

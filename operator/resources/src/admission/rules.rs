@@ -299,6 +299,36 @@ fn variables_are_no_way_around_the_settings() {
 }
 
 #[test]
+fn invalid_issuers_and_grants_are_refused() {
+    let account = json!({ "kubernetesNamespace": "apps", "roles": ["write"] });
+    let grant = json!({ "claims": { "groups": "a" }, "roles": ["read"], "namespaces": ["team-a"] });
+    let issuer =
+        json!({ "issuer": "https://a.example", "audience": "a", "caSecretName": "a", "grants": [grant] });
+    let authentication = json!({ "serviceAccounts": { "grants": [account] }, "oidc": [issuer] });
+    let valid = with(&cluster(), "/spec/security", json!({ "authentication": authentication }));
+    check_problems(&valid, None, "");
+
+    for (pointer, value, expected) in [
+        ("serviceAccounts/audience", json!(""), "does not match"),
+        ("serviceAccounts/grants/0/kubernetesNamespace", Value::Null, "kubernetesNamespace is missing"),
+        ("serviceAccounts/grants/0/serviceAccount", json!(""), "does not match"),
+        ("serviceAccounts/grants/0/roles", Value::Null, "roles is missing"),
+        ("serviceAccounts/grants/0/namespaces", json!([]), "0 items"),
+        ("oidc/-", issuer, "duplicate"),
+        ("oidc/0/issuer", json!("http://a.example"), "does not match"),
+        ("oidc/0/keysUrl", json!("http://a.example"), "does not match"),
+        ("oidc/0/header", json!("X Token"), "does not match"),
+        ("oidc/0/caConfigMapName", json!("a"), "mutually exclusive"),
+        ("oidc/0/grants/0/claims", json!({}), "0 fields"),
+        ("oidc/0/grants/0/roles/0", json!("owner"), "is none of"),
+        ("oidc/0/grants/0/namespaces/0", json!("a,b"), "does not match"),
+    ] {
+        let changed = with(&valid, &format!("/spec/security/authentication/{pointer}"), value);
+        check_problems(&changed, None, expected);
+    }
+}
+
+#[test]
 fn amounts_may_be_numbers_and_words() {
     let amounts = |cpu: Value| json!({ "requests": { "cpu": cpu, "memory": "8Gi" } });
     for (cpu, expected) in [(json!(2), ""), (json!("500m"), ""), (json!("two"), "does not match")] {

@@ -628,6 +628,153 @@ spec:
                           type: string
                         maxItems: 2
                         type: array
+                      oidc:
+                        description: Other OpenID Connect issuers whose tokens are accepted.
+                        items:
+                          properties:
+                            audience:
+                              description: The audience that a token must have.
+                              maxLength: 253
+                              pattern: ^[!-~]+$
+                              type: string
+                            caConfigMapName:
+                              description: Name of a ConfigMap whose key `ca.crt` has the issuer's certificate authority.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            caSecretName:
+                              description: >-
+                                Name of a Secret whose key `ca.crt` has the issuer's certificate authority.
+                                Defaults to the image's authorities.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            grants:
+                              description: Roles by claims. A token gets every grant that matches it.
+                              items:
+                                properties:
+                                  claims:
+                                    additionalProperties:
+                                      type: string
+                                    description: >-
+                                      Claims that the token must all have. A claim matches if it equals the value, or
+                                      is a list that contains it.
+                                    maxProperties: 16
+                                    minProperties: 1
+                                    type: object
+                                  namespaces:
+                                    description: The database's namespaces that the roles reach. Defaults to all.
+                                    items:
+                                      maxLength: 150
+                                      pattern: ^[-_.!*'()A-Za-z0-9]+$
+                                      type: string
+                                    maxItems: 64
+                                    minItems: 1
+                                    type: array
+                                  roles:
+                                    description: The granted roles.
+                                    items:
+                                      enum:
+                                      - read
+                                      - write
+                                      - admin
+                                      type: string
+                                    maxItems: 3
+                                    minItems: 1
+                                    type: array
+                                required:
+                                - claims
+                                - roles
+                                type: object
+                              maxItems: 256
+                              minItems: 1
+                              type: array
+                            header:
+                              description: A header that has the token, instead of Authorization.
+                              maxLength: 63
+                              pattern: ^[-_A-Za-z0-9]+$
+                              type: string
+                            issuer:
+                              description: The issuer's URL, exactly as in the claim `iss`.
+                              maxLength: 512
+                              pattern: ^https://[!-~]+$
+                              type: string
+                            keysUrl:
+                              description: URL of the public keys. Defaults to the one in the issuer's discovery document.
+                              maxLength: 512
+                              pattern: ^https://[!-~]+$
+                              type: string
+                            nameClaim:
+                              description: The claim that names the user in logs and records.
+                              maxLength: 253
+                              pattern: ^[!-~]+$
+                              type: string
+                          required:
+                          - audience
+                          - grants
+                          - issuer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: caSecretName and caConfigMapName are mutually exclusive; remove one
+                            rule: "!has(self.caSecretName) || !has(self.caConfigMapName)"
+                        maxItems: 16
+                        type: array
+                        x-kubernetes-list-map-keys:
+                        - issuer
+                        x-kubernetes-list-type: map
+                      serviceAccounts:
+                        description: Accepts the tokens of this Kubernetes cluster's service accounts.
+                        properties:
+                          audience:
+                            default: sarsen
+                            description: The audience that a token must have.
+                            maxLength: 253
+                            pattern: ^[!-~]+$
+                            type: string
+                          grants:
+                            description: Roles of service accounts. An account gets every grant that matches it.
+                            items:
+                              properties:
+                                kubernetesNamespace:
+                                  description: The Kubernetes namespace of the service accounts.
+                                  maxLength: 63
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  type: string
+                                namespaces:
+                                  description: The database's namespaces that the roles reach. Defaults to all.
+                                  items:
+                                    maxLength: 150
+                                    pattern: ^[-_.!*'()A-Za-z0-9]+$
+                                    type: string
+                                  maxItems: 64
+                                  minItems: 1
+                                  type: array
+                                roles:
+                                  description: The granted roles.
+                                  items:
+                                    enum:
+                                    - read
+                                    - write
+                                    - admin
+                                    type: string
+                                  maxItems: 3
+                                  minItems: 1
+                                  type: array
+                                serviceAccount:
+                                  description: Name of one service account. Defaults to all in the Kubernetes namespace.
+                                  maxLength: 253
+                                  pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                  type: string
+                              required:
+                              - kubernetesNamespace
+                              - roles
+                              type: object
+                            maxItems: 256
+                            minItems: 1
+                            type: array
+                        required:
+                        - grants
+                        type: object
                     type: object
                   backupKeySecretName:
                     description: >-
