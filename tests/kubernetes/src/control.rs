@@ -192,6 +192,11 @@ impl ControlPlane {
         self.port
     }
 
+    /// Returns the file with the public key of service account tokens, in PEM format.
+    pub fn public_key_file(&self) -> PathBuf {
+        self.dir.join("sa.pub")
+    }
+
     /// Writes a kubeconfig with administrator rights.
     pub fn kubeconfig(&self, path: &Path) {
         write(path, &kubeconfig_of(&self.url, &self.dir, TOKEN));

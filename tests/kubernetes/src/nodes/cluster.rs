@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tests::log::Log;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -135,6 +136,21 @@ impl Kubernetes {
     /// Runs a task alongside the controllers, until it finishes or the cluster stops.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.handle.spawn(future);
+    }
+
+    /// Makes the API server reachable from pods as `https://kubernetes.default.svc`. The fixed port is free, because the
+    /// test has its own network namespace.
+    pub fn serve_api_in_cluster(&self) {
+        let listener = self.wait(TcpListener::bind((GATEWAY, 443))).expect("the port is free");
+        let port = self.control.port();
+        self.spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                tokio::spawn(async move {
+                    let mut server = TcpStream::connect((GATEWAY, port)).await?;
+                    tokio::io::copy_bidirectional(&mut client, &mut server).await
+                });
+            }
+        });
     }
 
     /// Like [`Kubernetes::wait`], but panics if the request fails.

@@ -1,6 +1,7 @@
 //! DNS names of pods and services, implemented as a hosts file that all containers share.
 
 use super::affinity::selects;
+use super::network::GATEWAY;
 use super::world::{Snapshot, is_condition_true, is_over};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -33,7 +34,9 @@ impl Cache {
 
 /// Returns the contents of the hosts file for a snapshot of the cluster.
 pub fn hosts(world: &Snapshot) -> String {
-    let mut lines = vec![("127.0.0.1", "localhost".to_string())];
+    let gateway = GATEWAY.to_string();
+    let mut lines =
+        vec![("127.0.0.1", "localhost".to_string()), (&gateway, "kubernetes.default.svc".to_string())];
     for service in &world.services {
         let (Some(spec), Some(namespace)) = (&service.spec, &service.metadata.namespace) else { continue };
         let name = format!("{}.{namespace}.svc", service.name_any());
@@ -120,7 +123,8 @@ mod tests {
         };
         assert_eq!(
             hosts(&world),
-            "10.244.1.2 all.db.svc all.db.svc.cluster.local\n\
+            "10.244.0.1 kubernetes.default.svc\n\
+             10.244.1.2 all.db.svc all.db.svc.cluster.local\n\
              10.244.1.2 one.all.db.svc one.all.db.svc.cluster.local one\n\
              10.244.1.2 ready.db.svc ready.db.svc.cluster.local\n\
              10.244.2.2 all.db.svc all.db.svc.cluster.local\n\

@@ -27,6 +27,7 @@ mod scale;
 mod scaling_out;
 mod security;
 mod sick;
+mod sign_in;
 mod specs;
 mod static_volumes;
 mod templates;
