@@ -2,7 +2,7 @@
 //!
 //! Every problem is derived from the current state, so none can outlive its cause.
 
-use crate::Database;
+use crate::database::Database;
 use api::{Problem, ProblemKind};
 use cluster_core::safety;
 use cluster_core::view::View;

@@ -4,21 +4,15 @@
 //! it also covers the acts with which a broken or half-upgraded cluster is mended. Merging is a union that keeps the
 //! newest acts, so all nodes arrive at the same record in any order.
 
-use crate::app::App;
-use crate::http::peers::Question;
 use api::Act;
-use cluster_core::placement::NodeId;
+use database::LocalNode;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
 
 /// Maximum number of acts.
 const ACTS_MAX: usize = 2_000;
 /// Maximum number of acts of one user at one route, so that a busy program does not displace the others.
 const ALIKE_MAX: usize = 200;
-/// Interval at which differing records are fetched from the other nodes, and changes are saved.
-const INTERVAL: Duration = Duration::from_secs(1);
 const LINE_PREFIX: &str = "act = ";
 
 #[derive(Default)]
@@ -61,60 +55,22 @@ impl Acts {
     }
 
     /// Reads the file if it has not been read yet, and writes it if there are new acts.
-    async fn save(&self, app: &App) {
-        let Some(db) = app.opened() else { return };
+    pub async fn save(&self, node: &LocalNode) {
         let mut saved = self.saved.lock().await;
         if saved.is_none() {
-            let acts = parse(&db.local.saved_acts().await.unwrap_or_default());
+            let acts = parse(&node.saved_acts().await.unwrap_or_default());
             *saved = Some(digest(&acts));
             self.merge(acts);
         }
 
         let digest = self.digest();
         if *saved != Some(digest) {
-            match db.local.save_acts(render(&self.list())).await {
+            match node.save_acts(render(&self.list())).await {
                 Ok(()) => *saved = Some(digest),
                 Err(error) => tracing::debug!(%error, "cannot save the record of acts"),
             }
         }
     }
-}
-
-/// Records an act of this node. The result resolves when the act is saved, and the other nodes have been told.
-pub fn record(app: &Arc<App>, act: Act) -> tokio::task::JoinHandle<()> {
-    app.acts.merge([act.clone()]);
-    let app = app.clone();
-    tokio::spawn(async move {
-        let question = Question::NoteAct(act);
-        tokio::join!(app.acts.save(&app), question.ask_others::<()>(&app));
-    })
-}
-
-/// Keeps the file current, and fetches the acts that this node has missed. Never returns.
-pub async fn follow(app: Arc<App>) {
-    // The digest at which each node was last asked.
-    let mut fetched = BTreeMap::<String, u64>::new();
-    loop {
-        app.acts.save(&app).await;
-        let reports = app.overview.reports();
-        fetched.retain(|node, _| reports.iter().any(|report| report.node == *node));
-        for report in &*reports {
-            let is_new =
-                |digest: &u64| *digest != app.acts.digest() && fetched.get(&report.node) != Some(digest);
-            if let Some(digest) = report.acts.filter(is_new)
-                && let Some(node) = find_node(&app, &report.node)
-                && let Some(acts) = Question::Acts.ask::<Vec<Act>>(&app, node).await
-            {
-                app.acts.merge(acts);
-                fetched.insert(report.node.clone(), digest);
-            }
-        }
-        tokio::time::sleep(INTERVAL).await;
-    }
-}
-
-fn find_node(app: &App, id: &str) -> Option<NodeId> {
-    app.node()?.view()?.nodes.keys().copied().find(|node| node.to_string() == id)
 }
 
 fn digest(acts: &BTreeSet<Act>) -> u64 {

@@ -83,7 +83,7 @@ impl Author {
         let end = changes.floor_char_boundary(CHANGES_BYTES_MAX);
         let changes = format!("{}{}", &changes[..end], if end < changes.len() { "…" } else { "" });
         let time_ms = self.app.clock.now().0.max(0).unsigned_abs();
-        Some(crate::acts::record(&self.app, Act { time_ms, changes, ..act }))
+        Some(super::acts::record(&self.app, Act { time_ms, changes, ..act }))
     }
 }
 

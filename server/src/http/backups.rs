@@ -21,7 +21,7 @@ type Reply = Result<Response, ApiError>;
 /// A request that this node runs, or passes to the node that has its folder.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Call {
+pub(super) enum Call {
     List(api::ListBackups),
     Create(api::CreateBackup),
     Verify(api::VerifyBackup),

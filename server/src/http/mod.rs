@@ -7,6 +7,7 @@
 //! ```
 
 pub mod access;
+mod acts;
 mod admin;
 pub(crate) mod attempt;
 mod audit;

@@ -19,7 +19,7 @@ const RUNNING_MAX: usize = 200;
 /// A request that has been authorized. `only` has the namespaces that its client may see.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Question {
+pub(super) enum Question {
     Report,
     Acts,
     NoteAct(api::Act),
@@ -99,6 +99,7 @@ pub fn start(app: &Arc<App>, node: &cluster_node::Node) {
         serde_json::from_slice::<Question>(question).ok()?.answer(&*weak.upgrade()?)
     });
     app.supervise("overview", follow);
+    app.supervise("acts", super::acts::follow);
     app.supervise("last backup", |app| backups::folders::watch_last(app, INTERVAL));
 }
 

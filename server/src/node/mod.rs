@@ -20,8 +20,9 @@ pub mod check;
 mod graphite;
 mod listeners;
 mod open;
+mod problems;
 mod self_scrape;
-pub(crate) mod settings;
+mod settings;
 mod token;
 mod watchdog;
 
@@ -31,7 +32,7 @@ use crate::app::App;
 use crate::config::{Config, Sources};
 use crate::ruler::NodeConfiguration;
 use crate::ruler::configured::Loader;
-use crate::{acts, environment, memory, problems, reload, security, systemd};
+use crate::{environment, memory, reload, security, systemd};
 use anyhow::Context;
 use database::Database;
 use listeners::Listeners;
@@ -132,7 +133,6 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     app.supervise("rule failures", App::follow_rule_failures);
     app.supervise("metadata", App::expire_metadata);
     crate::http::peers::start(&app, &cluster);
-    app.supervise("acts", acts::follow);
 
     let failure = tokio::select! {
         () = signals.next() => None,

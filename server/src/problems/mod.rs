@@ -1,7 +1,7 @@
 //! The one list of problems, and its views.
 //!
 //! ```text
-//! own ────────┐                       ┌─► list      status, page, `sarsen_problem`
+//! the node ───┐                       ┌─► list      status, page, `sarsen_problem`
 //! refusals ───┼─► Report ─► overview ─┤
 //! credentials ┘   of each node        └─► released  conditions, notices, senders
 //! ```
@@ -11,11 +11,11 @@
 
 mod credentials;
 mod list;
+mod log;
 mod overview;
-mod own;
 mod refusals;
 pub mod released;
 
+pub use log::ProblemLog;
 pub use overview::{Facts, Overview, Report};
-pub use own::{ProblemLog, log};
 pub use refusals::{CAUSES, Refusals, Refused, fix, printable};

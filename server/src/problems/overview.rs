@@ -62,7 +62,7 @@ pub struct Overview {
 }
 
 impl Overview {
-    pub(super) fn own_report(
+    pub fn own_report(
         &self,
         node: String,
         problems: Vec<Problem>,
@@ -92,12 +92,12 @@ impl Overview {
         self.reports.lock().clone()
     }
 
-    pub(super) fn differing_credentials(&self) -> Option<Problem> {
+    pub fn differing_credentials(&self) -> Option<Problem> {
         self.credentials.lock().problem.clone()
     }
 
     /// Returns the largest refusal on any node after which senders keep dropping whole requests.
-    pub(super) fn worst_refusal(&self) -> Option<api::Refusal> {
+    pub fn worst_refusal(&self) -> Option<api::Refusal> {
         let mut records = self.refusals.list();
         records.extend(self.reports().iter().flat_map(Report::records));
         refusals::losses(records).into_iter().find(refusals::drops_requests)

@@ -138,6 +138,8 @@ pub struct Cursor<'a> {
     times: Range<i64>,
     /// Its unread chunks, latest first.
     pending: Vec<Pending>,
+    /// Whether those chunks come from several replicas.
+    has_replicas: bool,
     /// Its labels, and the samples that an unread chunk may repeat.
     current: TimeSeries,
 }
@@ -163,6 +165,7 @@ impl<'a> Cursor<'a> {
             numbers: 0..0,
             times: 0..0,
             pending: Vec::new(),
+            has_replicas: false,
             current,
         })
     }
@@ -175,8 +178,7 @@ impl<'a> Cursor<'a> {
             }
         }
 
-        let replica = |chunk: &Pending| &self.members[chunk.member].block.replica;
-        if self.pending.iter().any(|chunk| replica(chunk) != replica(&self.pending[0])) {
+        if self.has_replicas {
             return Ok(Some((self.numbers.start, self.merge_replicas(omissions)?)));
         }
 
@@ -237,6 +239,8 @@ impl<'a> Cursor<'a> {
             .retain(|one| is_selected && one.chunk.max >= self.times.start && one.chunk.min < self.times.end);
         self.pending.sort_by_key(|one| one.chunk.min);
         self.pending.reverse();
+        let replica = |chunk: &Pending| &self.members[chunk.member].block.replica;
+        self.has_replicas = self.pending.iter().any(|chunk| replica(chunk) != replica(&self.pending[0]));
         self.current.labels = labels;
         Ok(true)
     }

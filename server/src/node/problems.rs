@@ -1,13 +1,12 @@
 //! Collects the problems that this node knows by itself, and logs them.
 
-use super::{Report, released};
+use super::settings;
 use crate::app::App;
-use crate::{clock, node};
-use api::{Problem, ProblemKind, Severity};
+use crate::clock;
+use crate::problems::{Report, released};
+use api::{Problem, ProblemKind};
 use common::terminal::shell_word;
-use parking_lot::Mutex;
 use rules::ruler::status::NO_ALERTMANAGER;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ impl App {
         all.extend(clock::problem(&self.clock));
         if let Some(db) = self.opened() {
             all.extend(db.problems());
-            all.extend(node::settings::ignored(&self.config, &db.cluster.view()));
+            all.extend(settings::ignored(&self.config, &db.cluster.view()));
         }
         all.extend(self.config.unexpanded());
         all.extend(self.rule_problems());
@@ -74,32 +73,6 @@ impl App {
         let id = self.node().map(|node| node.facts().node.to_string()).unwrap_or_default();
         let report = self.overview.own_report(id, self.own_problems(), self.security.web().digests());
         Report { acts: Some(self.acts.digest()), ..report }
-    }
-}
-
-/// Logs each of this node's problems when it begins and when it ends. Refusals are logged by sender instead.
-#[derive(Default)]
-pub struct ProblemLog(Mutex<BTreeSet<(ProblemKind, String, Option<String>)>>);
-
-impl ProblemLog {
-    pub fn update(&self, problems: &[Problem]) {
-        let mut logged = self.0.lock();
-        // A problem that has just ended stays, so that one which comes and goes is logged once.
-        let current = BTreeSet::from_iter(problems.iter().map(Problem::key));
-        for (kind, _, namespace) in logged.difference(&current) {
-            tracing::info!(problem = kind.word(), namespace, "the problem has ended");
-        }
-        for problem in
-            problems.iter().filter(|one| one.severity > Severity::Info && !logged.contains(&one.key()))
-        {
-            tracing::warn!(
-                problem = problem.kind.word(),
-                namespace = problem.namespace,
-                "{}",
-                problem.text()
-            );
-        }
-        *logged = current;
     }
 }
 
