@@ -2,7 +2,7 @@
 
 import { range, shop, SLOW_QUERY } from "./support/data";
 import type { Flags, Node } from "./support/node";
-import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+import { button, expect, go, inspect, open, openProblems, region, rows, test } from "./support/test";
 
 async function threeNodes(newNode: (flags: Flags) => Promise<Node>, copies: number) {
   const start = async (flags: Flags) => (await newNode({ "self-scrape-interval": "2s", ...flags })).start();
@@ -66,8 +66,8 @@ test("any node shows the notices, queries and lost backup of another node", asyn
   await open(page, a, "activity");
   const write = { method: "POST", body: `long{label="${"x".repeat(70_000)}"} 1\n` };
   await expect.poll(async () => (await fetch(`${c.url}/api/v1/import/prometheus`, write)).status).toBe(400);
-  await expect(page.getByRole("status").filter({ hasText: "Rejections:" })).toContainText(
-    `reported by node ${name} (${c.address})`,
+  await expect((await openProblems(page)).filter({ hasText: "Samples rejected" })).toContainText(
+    `on node ${name} (${c.address})`,
   );
 
   const headers = { "User-Agent": "Grafana/12", "X-Dashboard-Uid": "shop" };

@@ -1,7 +1,7 @@
 // Tests the Explore, Cardinality, Namespaces and Activity pages.
 
 import { range, shop, SLOW_QUERY } from "./support/data";
-import { button, expect, inspect, open, region, rows, test } from "./support/test";
+import { button, expect, inspect, open, openProblems, region, rows, test, unfold } from "./support/test";
 
 test("a metric is found by its help, and its costliest label is named", async ({ page, node }) => {
   await node.write(shop());
@@ -42,9 +42,7 @@ test("an exploding metric is named, and the memory shares are shown", async ({ p
     .join("");
   expect((await fetch(`${node.url}/api/v1/import/prometheus`, { method: "POST", body })).status).toBe(400);
   await open(page, node, "cluster");
-  await expect(page.getByRole("main")).toContainText(
-    /boom has 1,\d{3} series on this node, and grows by its label user/,
-  );
+  await expect(await openProblems(page)).toContainText([/Exploding metric.*boom.* 1,?\d{3} .*label "user"/]);
   await expect(region(page, "Memory")).toContainText(/[\d.]+ .iB of [\d.]+ .iB/);
   await expect(rows(page, "Memory")).toContainText([/^Head.*[\d.]+ [KM]iB/, "Caches", "Writes", "Queries"]);
   await inspect(page, "cluster-explosion");
@@ -55,7 +53,12 @@ test("an exploding metric is named, and the memory shares are shown", async ({ p
 test("a shorter retention shows what it hides before it is applied", async ({ page, node }) => {
   await node.write(shop());
   await open(page, node, "namespaces");
+  await expect(region(page, "Largest metrics")).toBeVisible();
+  await expect(region(page, "Stored on this node")).toBeVisible();
+  expect(await page.evaluate(() => document.documentElement.scrollHeight)).toBeLessThan(1500);
+  await unfold(page, "Limits");
   await expect(region(page, "Limits")).toContainText("limits.query_series_max500,000");
+  await expect(region(page, "Limits").getByText("limits.query_series_max")).toBeVisible();
   await inspect(page, "namespaces");
   const retention = async () =>
     (await (await fetch(`${node.url}/api/v1/admin/namespaces`)).json()).data[0].retention;

@@ -1,7 +1,8 @@
 // Tests the choice of a namespace, its settings and costs, and what a bound user sees.
 
 import { writeFileSync } from "node:fs";
-import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+import { bearer, startWithTeams } from "./support/teams";
+import { button, expect, go, inspect, open, region, rows, test, unfold } from "./support/test";
 
 const token = "the-token-of-team-a-only";
 test.use({ httpCredentials: { username: "anything", password: token } });
@@ -21,6 +22,7 @@ test("a namespace is created, limited, chosen and deleted", async ({ page, node 
   await node.write(['orders{pod="a"} 7'], { "X-Scope-OrgID": "team-a" });
 
   await page.reload();
+  await unfold(page, "Unread metrics");
   await expect(rows(page, "Unread metrics")).toContainText(["orders"]);
   await inspect(page, "namespaces-costs");
   await go(page, "Explore");
@@ -53,8 +55,54 @@ test("a bound user sees the own namespace, and nothing of the cluster", async ({
   await expect(page.getByRole("navigation").getByText("Cluster")).toHaveCount(0);
   await go(page, "Namespaces");
   await expect(rows(page, "Costs")).toHaveText([/^team-a/]);
+  await unfold(page, "Largest metrics");
   await expect(rows(page, "Largest metrics")).toContainText(["orders"]);
   await expect(page.getByRole("alert")).toHaveCount(0);
+});
+
+test("a team gets examples that work in its namespace, and sees its limits", async ({ page, newNode }) => {
+  const limits = { retention: "30d", series_max: "5000", samples_per_second_max: "2000" };
+  const node = await startWithTeams(newNode, { "team-a": limits });
+  await node.write(
+    ['up{job="shop"} 1', 'scrape_samples_scraped{job="shop"} 9'].map(
+      (line) => `${line} ${Date.now() - 60_000}`,
+    ),
+    bearer("ada"),
+  );
+  await page.setExtraHTTPHeaders(bearer("ada"));
+  for (const [example, table] of [
+    ["Targets that are up", "Result"],
+    ["Samples per scrape", "Legend"],
+    ["Metrics with the most series", "Result"],
+  ] as const) {
+    await open(page, node, "query");
+    await expect(page.locator(".tile")).toHaveCount(3);
+    await expect(page.getByRole("main")).not.toContainText("sarsen_");
+    await page.getByRole("link", { name: example }).click();
+    await expect(rows(page, table).first()).toBeVisible();
+  }
+
+  await go(page, "Namespaces");
+  await expect(region(page, "Limits of team-a")).toContainText(
+    /Retention30d.*Active series2 of 5,000Samples a secondat most 2,000Concurrent queriesno limit/,
+  );
+  await inspect(page, "namespaces-team");
+  await go(page, "Send data");
+  await expect(region(page, "Send data")).toContainText(`${node.url}/ns/team-a/api/v1/write authorization:`);
+  await expect(region(page, "Send data")).not.toContainText("tls_config");
+});
+
+test("the acts of an administrator are among the events, in the order of time", async ({ page, newNode }) => {
+  const node = await startWithTeams(newNode, { "team-a": {} });
+  await page.setExtraHTTPHeaders(bearer("admin"));
+  await open(page, node, "cluster");
+  await expect(button(page, "admin")).toBeVisible();
+  const events = rows(page, "Events");
+  await expect(events.filter({ hasText: "admin at 127.0.0.1" })).toHaveText([/act.*team-a/]);
+  const times = await events.locator("td:first-child").allTextContents();
+  expect(times.length).toBeGreaterThan(1);
+  expect(times).toEqual(times.toSorted().reverse());
+  await inspect(page, "cluster-acts");
 });
 
 test("a rollup is suggested, previewed, applied and listed with its horizon", async ({ page, newNode }) => {
@@ -66,6 +114,7 @@ test("a rollup is suggested, previewed, applied and listed with its horizon", as
   }
   await fetch(`${node.url}/api/v1/query?query=topk(3,orders_total)`);
   await open(page, node, "namespaces");
+  await unfold(page, "Suggested rollups");
   await expect(rows(page, "Suggested rollups")).toContainText(["orders_total"]);
   await page
     .getByRole("textbox", { name: "Rollups" })

@@ -7,13 +7,14 @@ import { rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import type { AddressInfo } from "node:net";
 import type { Node } from "./support/node";
-import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+import { button, expect, go, inspect, open, problemLine, region, rows, test } from "./support/test";
 
 test("an empty node shows how to send data, and turns green at the first sample", async ({ page, node }) => {
   await page.goto(node.url);
   const snippet = region(page, "Send data").locator("pre");
   await expect(snippet).toContainText(`url: ${node.url}/api/v1/write`);
   await expect(snippet).toContainText("send_native_histograms: true\n    send_exemplars: true");
+  await expect(snippet).not.toContainText(/authorization|tls_config/);
   await expect(page.getByRole("link", { name: "Manual" })).toHaveAttribute(
     "href",
     "https://sarsen.dev/docs/",
@@ -114,7 +115,7 @@ test("the page follows a node that waits for a cluster, is gone, returns and sta
 
 test("the conditions of the node are on every page", async ({ page, newNode }) => {
   await open(page, await (await newNode({ "limits-disk-free-min": "1000000GiB" })).start(), "query");
-  await expect(page.getByRole("status")).toContainText(/Read only: .*limits.disk_free_min/);
+  await expect(problemLine(page)).toContainText(/Read only: .*limits.disk_free_min/);
   await expect(page).toHaveTitle(/^Read-only/);
 });
 

@@ -71,9 +71,10 @@ async function change<T>(path: string, body?: object) {
 }
 
 export const api = {
-  node: () => status<Api.NodeStatus>("status/node?brief=true"),
+  node: () => status<Api.NodeStatus>("status/node?brief=true&cluster=true"),
   storage: async () => (await status<Api.NodeStatus>("status/node")).storage,
   cluster: () => status<Api.ClusterStatus>("status/cluster"),
+  problems: () => status<Api.Problems>("status/problems"),
   senders: () => status<Api.Senders>("status/senders"),
   events: () => status<Api.Events>("status/events"),
   placement: () => status<Api.Placement>("status/placement"),

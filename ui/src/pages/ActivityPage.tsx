@@ -2,10 +2,10 @@ import { useContext } from "preact/hooks";
 import { api } from "../api/client";
 import { useAction, useLoad } from "../api/hooks";
 import type { QueryRecord, QueryTotal } from "../api/types";
-import { describeClient } from "../lib/clients";
 import { count, elapsed, localTime, plural } from "../lib/format";
 import { printDuration } from "../lib/promql";
 import { Bar, Card } from "../parts/Card";
+import { ClientName } from "../parts/ClientName";
 import { Failure, Notice, Pending } from "../parts/Notice";
 import { QueryText } from "../parts/QueryText";
 import { type Column, Table } from "../parts/Table";
@@ -18,7 +18,7 @@ const QUERY: Column<QueryRecord | QueryTotal> = {
     <>
       <QueryText query={query} />
       <small>
-        {path} · {source?.address ? describeClient(source) : client}
+        <bdi>{path}</bdi> · {source?.address ? <ClientName {...source} /> : <bdi>{client}</bdi>}
         {namespace && namespace !== "default" && ` · ${namespace}`}
       </small>
     </>

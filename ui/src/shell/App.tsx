@@ -6,11 +6,11 @@ import { link, useRoute } from "../lib/route";
 import { Dark, useTheme } from "../lib/theme";
 import { Failure } from "../parts/Notice";
 import { currentNamespace, NamespacePicker } from "./NamespacePicker";
-import { NodeNotices, StartupCard } from "./NodeNotices";
+import { NodeNotice, StartupCard } from "./NodeNotices";
 import { PAGES } from "./pages";
-import { RefusalNotices, SilenceNotice } from "./SenderNotices";
+import { ProblemLine } from "./ProblemLine";
 import { Shortcuts } from "./Shortcuts";
-import { verdictOf, useSenders, useStatus } from "./status";
+import { badgeOf, useStatus, verdictOf } from "./status";
 import { IsAdmin, UserButton, useUser } from "./user";
 
 export function App() {
@@ -18,17 +18,20 @@ export function App() {
   const theme = useTheme();
   const { user, isAdmin, isKnown } = useUser();
   const isBound = !!user?.namespaces;
-  const status = useStatus(isBound);
-  const senders = useSenders(isBound, status);
+  const polled = useStatus(isBound);
+  // A team is refused the status of the cluster, which is requested until the user is known.
+  const status = isKnown ? polled : { data: polled.data, error: undefined };
   // Folding hides the menu, but only in a narrow window.
   const [isFolded, setFolded] = useState(true);
   const [crash, clearCrash] = useErrorBoundary();
-  const { node, cluster } = status.data ?? {};
+  const { node, cluster, problems } = status.data ?? {};
   const verdict = verdictOf(status);
+  const badge = badgeOf(status);
   const pages = PAGES.filter(({ Page }) => Page || !isBound);
   const current = pages.find(({ path }) => path === page);
   const isOpen = isBound || !!cluster;
-  const pageProps = { params, senders, namespace: currentNamespace(user?.namespaces) };
+  const members = cluster?.nodes;
+  const pageProps = { params, user, problems, members, namespace: currentNamespace(user?.namespaces) };
 
   // Menu links restore each page's last URL, so that visiting another page does not discard a query.
   const visited = useRef(new Map<string, string>()).current;
@@ -41,15 +44,13 @@ export function App() {
   }, [isOpen, cluster, current]);
   // Put the verdict first, so that it is visible on a background tab.
   useLayoutEffect(() => {
-    document.title = [!isBound && verdict.title, current?.title, NAMESPACE, "Sarsen"]
-      .filter(Boolean)
-      .join(" · ");
-  }, [verdict.title, isBound, current]);
+    document.title = [badge.text, current?.title, NAMESPACE, "Sarsen"].filter(Boolean).join(" · ");
+  }, [badge.text, current]);
 
   return (
     <Dark.Provider value={theme.dark}>
       <header class={isFolded ? "top folded" : "top"}>
-        <a class="brand" href="#/">
+        <a class={badge.hasProblems ? "brand short" : "brand"} href="#/">
           <img src={`${BASE}/ui/icon.svg`} alt="" width="24" height="24" />
           Sarsen
         </a>
@@ -69,9 +70,9 @@ export function App() {
               </a>
             ))}
         </nav>
-        {!isBound && (
-          <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
-            {verdict.title}
+        {badge.text && (
+          <a class={`badge dot ${badge.tone}`} href={link(isBound ? "start" : "cluster")} aria-live="polite">
+            {badge.text}
           </a>
         )}
         <div class="row">
@@ -85,10 +86,8 @@ export function App() {
       </header>
       <main class={status.error ? "stack stale" : "stack"}>
         <h1 class="unseen">{current?.title ?? "Sarsen"}</h1>
-        {isKnown && <NodeNotices status={status} />}
-        {/* The Send data page lists all refusals itself. */}
-        {senders && page !== "start" && <RefusalNotices refused={senders.refused} />}
-        {senders && <SilenceNotice silent={senders.silent} />}
+        <NodeNotice status={status} />
+        <ProblemLine problems={problems ?? []} members={members} />
         <Failure error={crash} />
         {node && !cluster && <StartupCard node={node} />}
         {isOpen && current && !crash && (

@@ -7,7 +7,7 @@ import { JobsPage } from "../pages/cluster/JobsPage";
 import { NamespacesPage } from "../pages/namespaces/NamespacesPage";
 import { QueryPage } from "../pages/query/QueryPage";
 import { RulesPage } from "../pages/rules/RulesPage";
-import { StartPage } from "../pages/StartPage";
+import { StartPage } from "../pages/start/StartPage";
 
 /** All pages, in menu order. Pressing `g` and then `key` opens a page. A `ClusterPage` needs unbound credentials. */
 export const PAGES = [

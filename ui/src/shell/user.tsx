@@ -37,7 +37,13 @@ export function UserButton({ user: { name, roles, namespaces } }: { user: User }
   return (
     <>
       <button class="quiet user" onClick={() => setOpen(true)}>
-        {name ?? "Anonymous"} · {role}
+        {name === role ? (
+          name
+        ) : (
+          <>
+            <bdi>{name ?? "Anonymous"}</bdi> · {role}
+          </>
+        )}
       </button>
       {open && (
         <Dialog

@@ -41,6 +41,7 @@ export const test = base.extend<Fixtures>({
 export const button = (within: Page | Locator, name: string) =>
   within.getByRole("button", { name, exact: true });
 export const region = (page: Page, name: string) => page.getByRole("region", { name });
+export const problemLine = (page: Page) => page.getByRole("region", { name: "Problems", exact: true });
 export const rows = (page: Page, name: string) => page.getByRole("table", { name }).locator("tbody tr");
 export const go = (page: Page, name: string) => page.getByRole("navigation").getByText(name).click();
 export const open = (page: Page, node: Node, path: string, params: Record<string, string> = {}) =>
@@ -75,3 +76,14 @@ export async function inspect(page: Page, name: string) {
   await save("narrow");
   await page.setViewportSize(wide);
 }
+
+export const problemCount = (page: Page) => problemLine(page).locator("summary > strong");
+
+/** Opens the line of problems with the keyboard, and returns its entries. */
+export async function openProblems(page: Page) {
+  await problemLine(page).locator("summary").first().press("Enter");
+  return problemLine(page).getByRole("listitem");
+}
+
+/** Opens a folded card. */
+export const unfold = (page: Page, name: string) => region(page, name).getByRole("heading").click();

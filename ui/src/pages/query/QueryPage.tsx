@@ -15,8 +15,11 @@ import { History } from "./History";
 import { ResultTable } from "./ResultTable";
 import { TimePicker, zoomOf } from "./TimePicker";
 
-const EXAMPLES = [
-  { title: "Targets that are up", expr: "up", view: "table" },
+const UP = { title: "Targets that are up", expr: "up", view: "table" };
+
+/** The examples for `default`, the only namespace that has the nodes' own metrics. */
+const OWN_EXAMPLES = [
+  UP,
   { title: "Samples written per second", expr: "sum(rate(sarsen_ingest_samples_total[5m]))" },
   {
     title: "How long requests take",
@@ -25,9 +28,19 @@ const EXAMPLES = [
   },
 ];
 
+const TEAM_EXAMPLES = [
+  UP,
+  { title: "Samples per scrape", expr: "sum by (job) (scrape_samples_scraped)" },
+  {
+    title: "Metrics with the most series",
+    expr: 'topk(10, count by (__name__) ({__name__!=""}))',
+    view: "table",
+  },
+];
+
 const RESULTS = { graph: Graph, table: ResultTable, heatmap: HeatMap };
 
-export function QueryPage({ params, node }: PageProps) {
+export function QueryPage({ params, node, namespace }: PageProps) {
   const settings = readSettings(params);
   const { expressions, view, limit, refresh } = settings;
   const result = useLoad((signal) => evaluate(settings, signal), [settings], refresh && refresh * 1000);
@@ -133,7 +146,7 @@ export function QueryPage({ params, node }: PageProps) {
             )}
           </TimePicker>
         </header>
-        {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
+        {expressions.some(Boolean) ? <Pending of={result} /> : <Examples namespace={namespace} />}
         {result.data?.outcomes.some(({ answer }) => answer) && (
           <Result
             series={result.data.series}
@@ -148,14 +161,15 @@ export function QueryPage({ params, node }: PageProps) {
   );
 }
 
-function Examples() {
+function Examples({ namespace }: { namespace: string }) {
+  const examples = namespace === "default" ? OWN_EXAMPLES : TEAM_EXAMPLES;
   return (
     <>
       <p class="empty">
         Type an expression, <a href={link("explore")}>browse your metrics</a>, or try one of these.
       </p>
       <div class="columns">
-        {EXAMPLES.map(({ title, ...params }) => (
+        {examples.map(({ title, ...params }) => (
           <a class="tile" href={link("query", params)}>
             <strong>{title}</strong>
             <small class="series">{params.expr}</small>
