@@ -1,7 +1,7 @@
 //! `sarsen status --check`: prints the first line of the status, and reports its verdict in the exit code.
 
 use crate::output::read;
-use crate::{cluster, http};
+use crate::{cluster, http, team};
 use anyhow::{Context, anyhow};
 use std::io::Write;
 use std::process::ExitCode;
@@ -16,7 +16,10 @@ pub fn run(url: &str) -> anyhow::Result<ExitCode> {
 }
 
 fn fetch(url: &str) -> anyhow::Result<(String, String)> {
-    let node: api::NodeStatus = read(&http::status(url, "/api/v1/status/node?brief=true")?)?;
+    let node: api::NodeStatus = match http::status(url, "/api/v1/status/node?brief=true") {
+        Err(error) if error.is::<http::Forbidden>() && team::is_bound(url) => return team::verdict(url),
+        node => read(&node?)?,
+    };
     if matches!(node.state, api::Phase::Starting | api::Phase::Waiting) {
         return Ok((node.state.word().to_uppercase(), node.reason));
     }

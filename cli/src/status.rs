@@ -24,7 +24,7 @@ fn summaries(api::SummaryDays { done, due, unflushed }: api::SummaryDays) -> Str
 
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let mut data = match http::status(&remote.url, "/api/v1/status/node?cluster=true") {
-        Err(error) if error.is::<http::Forbidden>() && team::is_bound(remote) => {
+        Err(error) if error.is::<http::Forbidden>() && team::is_bound(&remote.url) => {
             return team::run(remote, None);
         }
         data => data?,

@@ -5,8 +5,8 @@ use crate::output::{Output, print_json, read};
 use crate::{http, problems, table};
 
 /// Returns whether the credentials are bound to namespaces.
-pub fn is_bound(remote: &Remote) -> bool {
-    http::status(&remote.url, "/api/v1/status/user").is_ok_and(|user| user["namespaces"].is_array())
+pub fn is_bound(url: &str) -> bool {
+    http::status(url, "/api/v1/status/user").is_ok_and(|user| user["namespaces"].is_array())
 }
 
 /// Prints the status of `namespace`, or of all namespaces of the credentials.
@@ -15,34 +15,52 @@ pub fn run(remote: &Remote, namespace: Option<String>) -> anyhow::Result<()> {
     let scope = InNamespace { namespace };
     let get = |path| http::get(&remote.url, &scope.path(path), &[]);
     let mut data = get("/api/v1/status/problems")?;
-    let api::Problems { title, problems, .. } = read(&data)?;
-
-    // Measuring the use can fail or take long, so the problems come first.
-    if remote.output == Output::Table {
-        let lasting = problems.iter().filter(|one| one.severity > api::Severity::Info).count();
-        let count = table::counted(lasting as u64, "problem", "problems");
-        println!(
-            "{title}: the cluster's state; your namespaces have {}",
-            if lasting > 0 { &count } else { "no problem" }
-        );
-        println!("{}", problems::describe(&problems, &Default::default()));
-    }
-    data["namespaces"] = get("/api/v1/admin/namespaces")?;
-    data["usage"] = get("/api/v1/status/namespaces")?;
-
-    let settings: Vec<api::Namespace> = read(&data["namespaces"])?;
+    let namespaces = get("/api/v1/admin/namespaces");
     anyhow::ensure!(
-        !settings.is_empty(),
-        "there is no such namespace; an administrator creates it with `sarsen ns apply`"
+        !namespaces.as_ref().is_ok_and(|all| all.as_array().is_some_and(Vec::is_empty)),
+        "there is no such namespace; `sarsen ns list` shows those that exist, and an administrator creates one with `sarsen ns apply`"
     );
+
+    // Reading the settings and measuring the use can fail or take long, so the problems come first.
+    if remote.output == Output::Table {
+        let status: api::Problems = read(&data)?;
+        println!("{}: {}", status.title, summary(&status));
+        println!("{}", problems::describe(&status.problems, &Default::default()));
+    }
+    data["namespaces"] = namespaces?;
+    data["usage"] = get("/api/v1/status/namespaces")?;
     if remote.output == Output::Json {
         return print_json(&data);
     }
+
+    let settings: Vec<api::Namespace> = read(&data["namespaces"])?;
     let usage: Vec<api::NamespaceUsage> = read(&data["usage"])?;
     let tables =
         settings.iter().filter_map(|one| Some(render(one, usage.iter().find(|used| used.name == one.name)?)));
     print!("{}", Vec::from_iter(tables).join("\n"));
     Ok(())
+}
+
+/// Returns the verdict and its explanation.
+pub fn verdict(url: &str) -> anyhow::Result<(String, String)> {
+    let status: api::Problems = read(&http::status(url, "/api/v1/status/problems")?)?;
+    Ok((status.title.clone(), summary(&status)))
+}
+
+/// Explains what the state of the cluster means for a team, and counts its problems.
+fn summary(status: &api::Problems) -> String {
+    let effect = match (&*status.title, status.safety) {
+        ("STARTING" | "WAITING", _) => "this node is not ready",
+        ("READ-ONLY", _) => "writes are refused, so tell your administrator",
+        (_, api::Safety::Unavailable) => "writes and some queries get 503, so tell your administrator",
+        _ => "the cluster serves reads and writes",
+    };
+    match status.problems.iter().filter(|one| one.severity > api::Severity::Info).count() {
+        0 => format!("{effect}; your namespaces have no problem of their own"),
+        count => {
+            format!("{effect}; your namespaces have {}", table::counted(count as u64, "problem", "problems"))
+        }
+    }
 }
 
 fn render(settings: &api::Namespace, usage: &api::NamespaceUsage) -> String {
@@ -54,7 +72,7 @@ fn render(settings: &api::Namespace, usage: &api::NamespaceUsage) -> String {
         ("series", format!("{}{of_max} active", usage.active_series)),
         ("size", table::bytes(usage.bytes)),
         ("samples", format!("{} received, {} rejected", usage.samples, usage.rejected_samples)),
-        ("requests", format!("{} refused by the limits", usage.refused_requests)),
+        ("requests", format!("{} throttled", usage.refused_requests)),
         ("queries", format!("{} in {:.1}s", usage.queries, usage.query_seconds)),
     ];
     table::render(&["NAMESPACE", &settings.name], &rows.map(|(key, value)| vec![key.to_owned(), value]))

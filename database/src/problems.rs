@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 impl Database {
     /// Returns the current problems. Cheap enough to call on every readiness probe.
     pub fn problems(&self) -> Vec<Problem> {
-        let view = self.env.cluster.view();
+        // A new snapshot also discards the records of deleted namespaces.
+        let view = self.catalog.snapshot().view.clone();
         let messages = [
             (ProblemKind::ReadOnly, self.env.engine.read_only()),
             (ProblemKind::Gap, safety::gaps(&view)),

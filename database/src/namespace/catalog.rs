@@ -80,6 +80,7 @@ impl Catalog {
             let has_deletions = next.view.deleted != current.view.deleted;
             for deleted in current.namespaces.iter().filter(|one| has_deletions && !next.has(&one.id)) {
                 self.env.resources.query_log.forget(deleted.name());
+                self.env.resources.rejections.forget(deleted.name());
                 self.with_reads(|reads| reads.prune(i64::MIN, |name| name != deleted.name()));
             }
             *current = Arc::new(next);

@@ -75,6 +75,12 @@ impl Rejections {
         }
     }
 
+    /// Forgets the rejections of a namespace that has been deleted.
+    pub(crate) fn forget(&self, namespace: &str) {
+        let namespace = Some(namespace.to_owned());
+        self.0.lock().values_mut().for_each(|of_reason| drop(of_reason.remove(&namespace)));
+    }
+
     pub fn problems(&self, now_ms: u64) -> Vec<Problem> {
         let mut problems = Vec::new();
         for of_reason in self.0.lock().values_mut() {

@@ -207,7 +207,8 @@ pub struct SnapshotRequest {
 
 /// `POST /api/v1/admin/tsdb/snapshot`: as in Prometheus, copies this node's data to `snapshots/` in its data directory.
 pub async fn snapshot(app: Shared, Tolerant(request): Tolerant<SnapshotRequest>) -> Reply {
-    Ok(answer(&app.database()?.local.snapshot(!request.skip_head).await?))
+    let snapshot = app.database()?.local.snapshot(!request.skip_head).await?;
+    Ok(with_changes(answer(&snapshot), [format!("took the snapshot {}", snapshot.name)]))
 }
 
 /// `GET /api/v1/admin/tsdb/snapshots`

@@ -160,7 +160,7 @@ impl Loss {
             Holder::Valid(account) if account.reach(Role::Write).is_none() => reason = "role",
             Holder::Valid(account) if !namespace.is_some_and(|name| may_write(account, name)) => {
                 reason = "other_namespace";
-                fix = "correct the namespace's name in the sender's URL or `X-Scope-OrgID`, unless the token is the wrong one";
+                fix = "correct the namespace's name in the sender's URL or `X-Scope-OrgID`, or the token and its `namespaces`";
             }
             _ => {}
         }

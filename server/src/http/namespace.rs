@@ -121,9 +121,9 @@ impl Addressed {
     pub fn namespace(&self) -> Result<Cow<'static, str>, ApiError> {
         match (&self.named, self.bound.as_deref()) {
             (Some(name), _) | (None, Some([name])) => Ok(name.clone().into()),
-            (None, Some(bound)) if !bound.iter().any(|name| name == DEFAULT) => Err(forbidden(format!(
-                "these credentials are bound to the namespaces {bound:?}; name one with the path prefix /ns/NAME"
-            ))),
+            (None, Some(bound)) if !bound.iter().any(|name| name == DEFAULT) => Err(forbidden(
+                "these credentials are bound to several namespaces, or to none; name one with the path prefix /ns/NAME",
+            )),
             (None, _) => Ok(DEFAULT.into()),
         }
     }

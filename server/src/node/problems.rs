@@ -79,7 +79,14 @@ impl App {
 /// Keeps the log of problems current. Never returns.
 pub async fn log(app: Arc<App>) {
     loop {
-        app.problem_log.update(&app.own_problems());
+        let report = app.report();
+        // These belong to no node, because only the facts of all nodes together show them.
+        let is_of_senders = |problem: &Problem| {
+            use ProblemKind::*;
+            matches!(problem.kind, WritesRefused | HandshakesFailing | SendersSilent)
+        };
+        let of_senders = app.overview.facts(&report, None).list().into_iter().filter(is_of_senders);
+        app.problem_log.update(&Vec::from_iter(report.problems.into_iter().flatten().chain(of_senders)));
         tokio::time::sleep(LOG_INTERVAL).await;
     }
 }

@@ -56,13 +56,12 @@ fn describe(nodes: &BTreeMap<&str, &Digests>) -> Problem {
         for (id, digests) in &nodes {
             groups.entry(digests.each.get(name)).or_default().push(id.chars().take(ID_DIGITS).collect());
         }
-        let (digest, fewest) = groups.iter().min_by_key(|(_, ids)| ids.len()).filter(|_| groups.len() > 1)?;
-        let state = match digest {
-            None => "is missing on",
-            Some(_) if groups.len() == 2 && groups.contains_key(&None) => "exists only on",
-            Some(_) => "differs on",
-        };
-        Some(format!("{name} {state} {}", first_few(fewest.clone())))
+        // The nodes that lack a token may be the only ones with the revocation, so those that have it are named.
+        let is_lacked = groups.remove(&None).is_some();
+        match groups.values().min_by_key(|ids| ids.len())? {
+            fewest if groups.len() > 1 => Some(format!("{name} differs on {}", first_few(fewest.clone()))),
+            ids => is_lacked.then(|| format!("{name} exists only on {}", first_few(ids.clone()))),
+        }
     };
 
     let mut cause = "the nodes accept different credentials".to_owned();
@@ -70,7 +69,8 @@ fn describe(nodes: &BTreeMap<&str, &Digests>) -> Problem {
     if !differences.is_empty() {
         cause += &format!(": {}", first_few(differences));
     }
-    let fix = "give every node the same `web_config_file` and token files";
+    let fix =
+        "finish the change on the other nodes, so that all have the same `web_config_file` and token files";
     Problem::new(ProblemKind::CredentialsDiffer, cause, fix)
 }
 
@@ -101,7 +101,7 @@ mod tests {
         tokio::time::advance(GRACE).await;
         let cause = compare([&usual, &usual, &missed]).unwrap();
         assert!(
-            cause.ends_with(": new is missing on c, old exists only on c, rotated differs on c"),
+            cause.ends_with(": new exists only on a, b, old exists only on c, rotated differs on c"),
             "{cause}"
         );
 

@@ -21,7 +21,9 @@ pub fn merge(problems: Vec<Problem>, records: Vec<Record>, silences: &[Silence])
         }
     }
     for record in refusals::combine(records) {
-        add_refusal(&mut list, record);
+        for owner in record.owners.iter().map(Some).chain(record.owners.is_empty().then_some(None)) {
+            add_refusal(&mut list, &record, owner.cloned());
+        }
     }
     for silence in silences {
         add_silence(&mut list, silence);
@@ -73,10 +75,10 @@ fn find_cause<'a>(
     list.iter_mut().filter(explains).max_by_key(|cause| cause.namespace.is_some())
 }
 
-fn add_refusal(list: &mut Vec<Problem>, Record { owners, reason, refusal, .. }: Record) {
+fn add_refusal(list: &mut Vec<Problem>, Record { reason, refusal, .. }: &Record, namespace: Option<String>) {
     let is_throttled = refusal.cause == RefusalCause::Throttled;
-    let drops_requests = refusals::drops_requests(&refusal);
-    let symptom = Problem { reason, namespace: owners.into_iter().next(), ..refusal.into() };
+    let drops_requests = refusals::drops_requests(refusal);
+    let symptom = Problem { reason: reason.clone(), namespace, ..refusal.clone().into() };
     let Some(cause) = find_cause(list, &symptom, |_| true) else {
         // A sender that no longer has to wait has no problem.
         list.extend((!is_throttled).then_some(symptom));
@@ -186,6 +188,13 @@ mod tests {
             [None, Some("a"), Some("b")].map(|owner| lasting(RefusalCause::Credentials, "role", owner));
         let expected = ["-", "a", "b"].map(|owner| format!("writes_refused {owner} critical 1"));
         check(&[], &records, &[], &expected.each_ref().map(String::as_str));
+    }
+
+    #[test]
+    fn refusal_of_shared_credentials_is_a_problem_of_each_owner() {
+        let owners = vec!["a".to_owned(), "b".to_owned()];
+        let record = Record { owners, ..lasting(RefusalCause::Credentials, "role", None) };
+        check(&[], &[record], &[], &["writes_refused a critical 1", "writes_refused b critical 1"]);
     }
 
     #[test]

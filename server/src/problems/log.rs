@@ -4,7 +4,7 @@ use api::{Problem, ProblemKind, Severity};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
-/// Logs each of this node's problems when it begins and when it ends. Refusals are logged by sender instead.
+/// Logs each problem when it begins and when it ends.
 #[derive(Default)]
 pub struct ProblemLog(Mutex<BTreeSet<(ProblemKind, String, Option<String>)>>);
 
@@ -13,19 +13,15 @@ impl ProblemLog {
         let mut logged = self.0.lock();
         // A problem that has just ended stays, so that one which comes and goes is logged once.
         let current = BTreeSet::from_iter(problems.iter().map(Problem::key));
-        for (kind, _, namespace) in logged.difference(&current) {
+        for (kind, _, namespace) in logged.extract_if(.., |key| !current.contains(key)) {
             tracing::info!(problem = kind.word(), namespace, "the problem has ended");
         }
-        for problem in
-            problems.iter().filter(|one| one.severity > Severity::Info && !logged.contains(&one.key()))
-        {
-            tracing::warn!(
-                problem = problem.kind.word(),
-                namespace = problem.namespace,
-                "{}",
-                problem.text()
-            );
+
+        for problem in problems.iter().filter(|one| one.severity > Severity::Info) {
+            if logged.insert(problem.key()) {
+                let namespace = &problem.namespace;
+                tracing::warn!(problem = problem.kind.word(), namespace, "{}", problem.text());
+            }
         }
-        *logged = current;
     }
 }

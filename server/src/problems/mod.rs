@@ -6,8 +6,8 @@
 //! credentials ┘   of each node        └─► released  conditions, notices, senders
 //! ```
 //!
-//! Invariant: a client that is bound to namespaces sees only facts that those namespaces own. The facts are filtered
-//! before they are merged, so no merged text can name another team.
+//! Invariant: a client that is bound to namespaces sees only facts that those namespaces own, and fixed texts.
+//! The facts are filtered before they are merged, so no merged text can name another team.
 
 mod credentials;
 mod list;

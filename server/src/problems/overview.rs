@@ -3,7 +3,7 @@
 use super::credentials::{Comparison, Digests};
 use super::refusals::{self, Record, Refusals};
 use super::{list, released};
-use api::{Notice, Problem, RefusalCause, Silence};
+use api::{Notice, Problem, ProblemKind, RefusalCause, Silence};
 use database::namespace::Sending;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -140,6 +140,21 @@ impl Overview {
     }
 }
 
+/// Describes a problem of the administrators that makes valid credentials fail, without any of its details. A team would
+/// otherwise look for the cause in its own senders.
+fn effect_on_teams(problem: &Problem) -> Option<Problem> {
+    let cause = match problem.kind {
+        ProblemKind::CredentialsDiffer => {
+            "the nodes accept different credentials, so a token may work only on some"
+        }
+        ProblemKind::IssuerUnreachable => {
+            "the keys of an issuer cannot be fetched, so its tokens may get 503"
+        }
+        _ => return None,
+    };
+    Some(Problem::new(problem.kind, cause, "tell your administrator"))
+}
+
 /// The problems, refusals and silences of all nodes that one client may see.
 pub struct Facts {
     problems: Vec<Problem>,
@@ -149,7 +164,11 @@ pub struct Facts {
 
 impl Facts {
     fn confine(&mut self, only: &[String]) {
-        self.problems.retain(|one| one.namespace.as_ref().is_some_and(|name| only.contains(name)));
+        let visible = |problem: Problem| match &problem.namespace {
+            Some(name) => only.contains(name).then_some(problem),
+            None => effect_on_teams(&problem),
+        };
+        self.problems = std::mem::take(&mut self.problems).into_iter().filter_map(visible).collect();
         self.silences.retain(|one| only.contains(&one.namespace));
         self.records.retain_mut(|record| {
             record.owners.retain(|name| only.contains(name));

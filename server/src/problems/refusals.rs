@@ -315,7 +315,9 @@ pub fn fix(cause: Cause) -> &'static str {
         Cause::Tls => "change the sender's URL, and give it the CA certificate",
         Cause::Handshake => "check the client's URL and certificates",
         Cause::Route => "correct the sender's URL; remote write goes to /api/v1/write",
-        Cause::Namespace => "if the name is wrong, correct the sender's URL or `X-Scope-OrgID`",
+        Cause::Namespace => {
+            "if the name is wrong, correct the sender's URL, its `X-Scope-OrgID` or the `namespaces` of its token"
+        }
         Cause::Format | Cause::Unknown => "check the sender's protocol and its data",
         Cause::Limit => "raise the limit, or correct the sender's requests or its clock",
         Cause::Samples => "correct or drop these series at the sender, or raise the limit that they exceed",

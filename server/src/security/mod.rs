@@ -130,7 +130,7 @@ impl Security {
             problems.push(Problem::new(
                 ProblemKind::CredentialsInvalid,
                 cause,
-                "the node's log has the cause",
+                "the node's log names the error in the file, or a removed protection that /-/reload must confirm",
             ));
         }
         problems

@@ -185,6 +185,7 @@ impl Web {
     pub fn authorization<'a>(&self, headers: &'a HeaderMap) -> Option<Cow<'a, [u8]>> {
         let mut tokens = self.issuers().iter().filter_map(|issuer| headers.get(issuer.header.as_ref()?));
         match tokens.find(|token| !token.is_empty()) {
+            Some(token) if token.as_bytes().starts_with(b"Bearer ") => Some(token.as_bytes().into()),
             Some(token) => Some([b"Bearer ", token.as_bytes()].concat().into()),
             None => Some(headers.get(header::AUTHORIZATION)?.as_bytes().into()),
         }

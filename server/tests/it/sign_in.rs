@@ -65,9 +65,11 @@ fn each_role_reaches_the_namespaces_of_its_own_grants() {
 
     // Grafana sends an access token of any form beside the ID token, and a browser sends a token as a password.
     let password = format!("Basic {}", BASE64_STANDARD.encode(format!("any:{member}")));
-    for headers in
-        [&[("Authorization", "Bearer opaque"), ("X-ID-Token", &member)][..], &[("Authorization", &password)]]
-    {
+    for headers in [
+        &[("Authorization", "Bearer opaque"), ("X-ID-Token", &member)][..],
+        &[("X-ID-Token", &format!("Bearer {member}"))],
+        &[("Authorization", &password)],
+    ] {
         let user = request(&node.url, "GET", "/api/v1/status/user", headers, &[]).json()["data"].take();
         let expected = json!({"name": "ada@example.com", "roles": ["read", "write"], "namespaces": ["team-a", "team-b"]});
         assert_eq!(user, expected);

@@ -212,6 +212,8 @@ fn exploding_label_is_one_problem_that_names_the_metric_the_label_and_the_limit(
         assert!(status.contains(part), "{part} is not in {status}");
     }
     assert!(machine.command("admin", &["status", "--namespace", "a"]).contains("WARNING series_max in a"));
+    let probe = request(&machine.node.url, "GET", "/-/ready", &[], &[]).text();
+    assert!(probe.contains("throttled") && !probe.contains("logins"), "{probe}");
     let metrics =
         request(&machine.node.url, "GET", "/metrics", &[("Authorization", &bearer("read"))], &[]).text();
     let series =
@@ -240,6 +242,27 @@ fn throttling_is_reported_for_as_long_as_the_sender_has_to_wait() {
 }
 
 #[test]
+fn new_namespace_does_not_inherit_the_problems_of_a_deleted_one() {
+    let machine = Machine::start("", None);
+    machine.apply("a.series_max=100");
+    assert_eq!(machine.post("ns.a.write", TEXT, &series(300)).status, 400);
+    assert_eq!(machine.problems("ns.a.read"), ["series_max a"]);
+
+    machine.command("admin", &["ns", "delete", "a", "--yes"]);
+    machine.apply("a.retention=1d");
+    until("the problem is gone", || machine.problems("ns.a.read").is_empty().then_some(()));
+}
+
+#[test]
+fn team_gets_the_verdict_as_an_exit_code() {
+    let machine = Machine::start("", None);
+    let mut command = sarsen();
+    command.args(["status", "--check", "--url", &machine.node.url]);
+    let output = command.env("SARSEN_BEARER_TOKEN", secret("ns.a.read")).output().unwrap();
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+}
+
+#[test]
 fn status_of_one_node_comes_in_one_response() {
     let machine = Machine::start("", None);
     let status = machine.status("read", "node?cluster=true");
@@ -253,9 +276,10 @@ fn token_that_is_revoked_on_one_node_is_named() {
     let second = Machine::start("", Some(&first));
     first.revoke("ns.a.read");
     until("the problem", || {
-        second.command("admin", &["status"]).contains("the token `ns.a.read`").then_some(())
+        second.command("admin", &["status"]).contains("the token `ns.a.read` exists only on").then_some(())
     });
-    assert_eq!(second.problems("ns.b.read"), [""; 0]);
+    assert_eq!(second.problems("ns.b.read"), ["credentials_differ "]);
+    assert!(!second.status("ns.b.read", "problems").to_string().contains("ns.a"));
 
     second.revoke("ns.a.read");
     until("its end", || first.problems("admin").is_empty().then_some(()));

@@ -122,7 +122,7 @@ fn status_of_every_node_covers_rules_limits_and_summaries() {
         .unwrap();
     shows(0, "of 1 shard-days are done", true);
     assert!(on(0, "query instant -n team m[3d]").unwrap_err().contains("query_samples_max"));
-    shows(0, "the limits of `team`", true);
+    shows(0, "`team` has reached its limit of 1", true);
     let expr = r#"label_replace(vector(1), "a", "", "", "(")"#;
     save(
         dir.path(),

@@ -80,10 +80,13 @@ fn an_explosion_is_named_in_the_status_until_it_is_deleted() {
     explode(client, 0..3_000);
     assert_eq!(explosion(), serde_json::json!({ "metric": "boom", "label": "user", "series": 1_800 }));
     let condition = client.await_condition("series_limit", true);
-    assert!(condition.contains("`limits.series_max`") && !condition.contains("boom"), "{condition}");
+    assert!(condition.contains("`limits.series_max`") && condition.contains("boom"), "{condition}");
     let status = Command::new(binary()).args(["status", "--url", client.base()]).output().unwrap();
     let text = String::from_utf8_lossy(&status.stdout);
-    assert!(text.contains("boom has 1800 series and grows by its label user"), "{status:?}");
+    assert!(
+        text.contains(r#""boom" has 1800 series on the node and grows by its label "user""#),
+        "{status:?}"
+    );
 
     assert_eq!(client.form("/api/v1/admin/tsdb/delete_series", &[("match[]", "boom")]).unwrap().status, 204);
     client.await_condition("series_limit", false);

@@ -118,7 +118,7 @@ impl Keys {
         let (error, _) = state.failure.as_ref().filter(|(_, count)| *count > 1 || state.keys.is_empty())?;
         let issuer = &self.source.issuer;
         let effect = match state.keys.is_empty() {
-            true => "its tokens get 503",
+            true => "none of its tokens works",
             false => "only tokens with a known key work",
         };
         let cause = format!("the keys of {issuer} cannot be fetched, so {effect}: {error}");

@@ -18,7 +18,7 @@ use jsonwebtoken::{Header, Validation};
 use keys::{Key, Keys};
 use quick_cache::sync::Cache;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Allowance for an issuer whose clock is ahead, in seconds.
@@ -119,7 +119,9 @@ impl Issuer {
             let why = match error.kind() {
                 ErrorKind::ExpiredSignature => "the token has expired",
                 ErrorKind::ImmatureSignature => "the token is not valid yet; check the clocks",
-                ErrorKind::InvalidAudience => "the token is meant for another audience",
+                ErrorKind::InvalidAudience => {
+                    "the token is meant for another audience: its `aud` has no `audience` of its issuer under `oidc`"
+                }
                 ErrorKind::MissingRequiredClaim(_) => "the token lacks the claim `exp` or `aud`",
                 _ if header.kid.is_none() => continue,
                 _ => {
@@ -179,9 +181,10 @@ impl Issuer {
         issuer
     }
 
-    /// Returns the settings that decide which tokens get which grants.
+    /// Returns the settings that decide which tokens get which grants. Their order has no effect.
     pub fn settings(&self) -> String {
-        format!("{:?}", (&self.audiences, &self.header, &self.rules))
+        let rules = BTreeSet::from_iter(self.rules.iter().map(|rule| format!("{rule:?}")));
+        format!("{:?}", (BTreeSet::from_iter(&self.audiences), &self.header, rules))
     }
 }
 

@@ -17,7 +17,7 @@ fn backups_and_snapshots_restore_a_node_and_a_cluster() {
     write(&terminal.client(HTTP), "before");
     terminal.check("sarsen ns apply team-a retention=30d", "");
     terminal.check(
-        r#"curl -f -d 'orders{job="api"} 7' http://127.0.0.1:7420/ns/team-a/api/v1/import/prometheus"#,
+        r#"curl -d 'orders{job="api"} 7' http://127.0.0.1:7420/ns/team-a/api/v1/import/prometheus"#,
         "",
     );
     terminal.run(page.through("sarsen backup restore --namespace team-a"));
