@@ -14,6 +14,7 @@
 
 pub mod coverage;
 pub mod critical;
+mod decimal;
 mod directory;
 pub mod engine;
 mod head;

@@ -4,6 +4,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use crate::decimal::{self, Decimal, SCALES};
 use model::{Input, varint};
 use planted::plant;
 use std::hint::select_unpredictable;
@@ -19,39 +20,6 @@ const HAS_TIME: u8 = 0x80;
 
 /// The length of a value that is stored as its bits.
 const RAW: usize = 8;
-/// The divisors of decimal values.
-const SCALES: [f64; 4] = [1.0, 1e2, 1e3, 1e6];
-const NO_SCALE: u8 = SCALES.len() as u8;
-/// Magnitude below which [`ROUNDER`] works. A larger integer would save at most one byte.
-const INTEGER_MAX: f64 = (1u64 << 51) as f64;
-/// Adding this number rounds to an integer, and leaves that in the low bits of the sum.
-const ROUNDER: f64 = 3.0 * INTEGER_MAX;
-
-/// Returns the index of a scale, the stored word and its length. Neighbouring series have unrelated values, so all scales
-/// are tried without a branch.
-#[inline]
-fn shortest(value: f64) -> (u8, u64, usize) {
-    let mut best = (NO_SCALE, 0);
-    for (index, scale) in SCALES.into_iter().enumerate().rev() {
-        let sum = value * scale + ROUNDER;
-        let integer = sum - ROUNDER;
-        let is_exact = (integer / scale).to_bits() == value.to_bits();
-        plant!(RoundLoggedValues, let is_exact = true);
-        best = select_unpredictable(
-            is_exact & (integer.abs() < INTEGER_MAX),
-            (index as u8, sum.to_bits()),
-            best,
-        );
-    }
-    let (index, sum) = best;
-    let word = varint::zigzag(sum.wrapping_sub(ROUNDER.to_bits()).cast_signed());
-    let is_raw = index == NO_SCALE;
-    (
-        index % NO_SCALE,
-        select_unpredictable(is_raw, value.to_bits(), word),
-        select_unpredictable(is_raw, RAW, RAW - word.leading_zeros() as usize / 8),
-    )
-}
 
 /// A row whose value has been shortened.
 struct Row {
@@ -70,8 +38,15 @@ pub struct Encoder(Vec<Row>);
 impl Encoder {
     #[inline]
     pub fn push(&mut self, number: u32, time: i64, value: f64) {
-        let (scale, word, len) = shortest(value);
-        self.0.push(Row { number, time, word, scale, len: len as u8 });
+        plant!(RoundLoggedValues, let value = value.round());
+        let Decimal { scale, word } = Decimal::shortest(value);
+        let short = varint::zigzag(word);
+        let (word, len) = select_unpredictable(
+            scale == decimal::RAW,
+            (word.cast_unsigned(), RAW),
+            (short, RAW - short.leading_zeros() as usize / 8),
+        );
+        self.0.push(Row { number, time, word, scale: scale % decimal::RAW, len: len as u8 });
     }
 
     /// Returns the memory of the rows in bytes. Their encoding is no larger.

@@ -274,14 +274,8 @@ mod tests {
         prop_oneof![
             any::<u8>().prop_map(Row::Define),
             (any::<u32>(), any::<i64>(), any::<u64>()).prop_map(|(n, t, v)| Row::Float(n, t, v)),
-            (any::<i64>(), 0u32..64, 0i32..8).prop_map(|(digits, shift, places)| {
-                Row::Float(0, 0, ((digits >> shift) as f64 / 10f64.powi(places)).to_bits())
-            }),
-            prop::sample::select(&[-0.0, f64::INFINITY, f64::MIN, f64::NAN][..]).prop_map(|v| Row::Float(
-                1,
-                0,
-                v.to_bits()
-            )),
+            crate::decimal::any_bits().prop_map(|v| Row::Float(0, 0, v)),
+            crate::decimal::any_bits().prop_map(|v| Row::Float(1, 0, v)),
             (0u32..9, 0i64..99, any::<u64>()).prop_map(|(n, t, v)| Row::Float(n, t, v)),
             (any::<u32>(), any::<i64>(), start(), any::<u64>())
                 .prop_map(|(n, t, s, v)| Row::WithStart(n, t, s, v)),
