@@ -25,6 +25,12 @@ impl Table {
         self.0.find(hash(id), |&slot| id_in(slot as usize) == id).copied()
     }
 
+    /// Returns the first slot whose id shares a few bits of the hash with `id`. It is usually the right one.
+    #[inline]
+    pub fn guess(&self, id: impl Into<u128>) -> Option<u32> {
+        self.0.find(hash(id), |_| true).copied()
+    }
+
     /// Appends the result of [`Table::find`] for each id to `slots`, overlapping the cache misses.
     ///
     /// Most senders repeat their series in the same order, so the slot `next` is tried first. It is then set to the
@@ -47,9 +53,9 @@ impl Table {
             predicted = slot.map_or(predicted, |slot| slot + 1);
             slots.extend([slot]);
         }
-        // The first candidate, which shares a few bits of the hash, is usually the right one.
+
         let unordered = slots.len();
-        slots.extend(ids.clone().map(|id| self.0.find(hash(id), |_| true).copied()));
+        slots.extend(ids.clone().map(|id| self.guess(id)));
         for (slot, id) in slots[unordered..].iter_mut().zip(ids) {
             if slot.is_some_and(|slot| id_in(slot as usize) != id) {
                 *slot = self.find(id, &mut id_in);

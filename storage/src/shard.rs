@@ -1,8 +1,8 @@
 //! One shard of a node: its head and its blocks, protected by one lock.
 //!
 //! Lock order: maintenance ▸ deletions ▸ an import's lock ▸ obsolete block files ▸ shard ▸ the WAL handle
-//! and its health ▸ the log's internal lock. No thread holds two shard locks, or waits for the disk while it holds
-//! a shard lock.
+//! and its health ▸ the log's internal lock. No thread waits for the disk or for a shard lock while it
+//! holds a shard lock.
 //!
 //! Work that visits the series of a head runs in steps ([`in_steps`], [`fold_head`], [`Pace`]), so that a write waits
 //! for a fixed number of them. `docs/decisions/0020-compact-log.md` lists the exceptions.

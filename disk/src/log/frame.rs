@@ -174,11 +174,12 @@ impl Frame {
 }
 
 fn checksum_of_frame(bytes: &[u8; FRAME_BYTES], seed: u32, offset: u64) -> u32 {
+    // One update of more than 16 bytes uses the CPU's instructions. Two shorter ones would use tables.
+    let mut input = [0; size_of::<u64>() + FRAME_BYTES - size_of::<u32>()];
+    input.iter_mut().zip(offset.to_le_bytes().iter().chain(bytes)).for_each(|(to, from)| *to = *from);
+
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
-    hasher.update(&offset.to_le_bytes());
-    if let Some((head, _)) = bytes.split_last_chunk::<4>() {
-        hasher.update(head);
-    }
+    hasher.update(&input);
     hasher.finalize()
 }
 

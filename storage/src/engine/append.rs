@@ -6,16 +6,18 @@ use super::limits::budget::Level;
 use super::{Durability, Engine};
 use crate::critical::Critical;
 use crate::head::{Outcome, Tick};
-use crate::shard::State;
+use crate::shard::{ShardStore, State};
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
     AppendOptions, AppendOrigin, Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Holding, Lane,
-    Metadata, RejectReason, Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
+    Metadata, RejectReason, Rejection, SeriesId, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use planted::plant;
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::HashSet;
+use std::hint::black_box;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -24,6 +26,9 @@ pub(super) const RECORD_BYTES: usize = 1 << 20;
 
 /// Size of the buffers above which a thread does not keep them.
 const SCRATCH_BYTES_MAX: usize = RECORD_BYTES / 2;
+
+/// Number of shards whose cache misses overlap. A core has hardly more of them in flight.
+const SHARDS_LOADED_TOGETHER: usize = 16;
 
 /// Per-thread reusable buffers for appends.
 #[derive(Default)]
@@ -166,6 +171,8 @@ impl Engine {
         let begins = [0].into_iter().chain(starts.iter().copied());
         let rows = begins.zip(&*starts).map(|(begin, &end)| &order[begin as usize..end as usize]);
         let mut untried = self.shards.iter().zip(rows).filter(|(_, rows)| !rows.is_empty());
+        load_first_series(untried.clone().map(|(shard, rows)| (shard, batch.series[rows[0] as usize].id)));
+
         let mut busy = Vec::new();
         loop {
             // Locked shards come last. Otherwise this write would follow a scan, or another write, through all shards.
@@ -191,6 +198,10 @@ impl Engine {
             for (&index, &slot) in rows.iter().zip(&*slots) {
                 match (slot, outcomes.scraped_row(batch, &batch.series[index as usize])) {
                     (Some(slot), Some(row)) if state.head.is_active(slot) => {
+                        state.head.set_active(slot, outcomes.active_until);
+                        append_scraped(&mut state, slot, row, &mut recorded, writer, outcomes);
+                    }
+                    (Some(slot), Some(row)) if row.0 < outcomes.current_since && outcomes.takes_backfill => {
                         append_scraped(&mut state, slot, row, &mut recorded, writer, outcomes);
                     }
                     _ => self.append_series(&mut state, batch, index, slot, writer, outcomes),
@@ -384,8 +395,8 @@ impl Engine {
     }
 }
 
-/// Has the effect of [`Engine::append_series`] for a [scraped row](AppendResults::scraped_row) of an active series, which
-/// nearly all entries of a remote write are. `recorded` is the last timestamp that such a row has added to this shard.
+/// Has the effect of [`Engine::append_series`] for a [scraped row](AppendResults::scraped_row) that needs no admission,
+/// as nearly all entries of a remote write are. `recorded` is the last timestamp that such a row has added to this shard.
 #[inline(always)]
 fn append_scraped(
     state: &mut State,
@@ -395,7 +406,6 @@ fn append_scraped(
     writer: &mut RowsWriter,
     outcomes: &mut AppendResults,
 ) {
-    state.head.set_active(slot, outcomes.active_until);
     let number = define(state, slot, writer);
     let outcome = state.head.append_float(outcomes.now, slot, t, 0, v);
     outcomes.written.floats += 1;
@@ -422,12 +432,28 @@ fn has_ended(batch: &Batch, series: &BatchSeries) -> bool {
     }
 }
 
+/// Finds and prefetches the first series that a batch has in each shard.
+///
+/// Reaching a series takes a chain of five cache misses, and a small request has hardly more series than shards. The chains
+/// of several shards overlap only if no lock is taken between them. Shards that are in use are skipped.
+fn load_first_series<'a>(firsts: impl Iterator<Item = (&'a ShardStore, SeriesId)> + Clone) {
+    black_box(firsts.clone().filter(|(shard, _)| shard.state.is_locked()).count());
+
+    let mut locked = firsts.filter_map(|(shard, id)| Some((shard.state.try_lock()?, id))).peekable();
+    while locked.peek().is_some() {
+        let mut states = SmallVec::<[_; SHARDS_LOADED_TOGETHER]>::new();
+        states.extend(locked.by_ref().take(SHARDS_LOADED_TOGETHER));
+        states.iter_mut().for_each(|(state, id)| state.head.expect(*id));
+        black_box(states.iter().fold(0, |sum, (state, _)| sum ^ state.head.prefetch_expected()));
+    }
+}
+
 /// Prefetches the labels of new series. They are scattered over the request, and this loop overlaps the cache misses.
 fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>) {
     const CACHE_LINE: usize = 64;
     let lines =
         series.filter(|series| series.checked).flat_map(|series| batch.labels(series).chunks(CACHE_LINE));
-    std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
+    black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
 /// Returns the number by which the records of the current WAL generation refer to a series. The first call in a generation

@@ -94,10 +94,26 @@ impl Head {
         self.table.find(id, |slot| self.series[slot].id)
     }
 
+    /// Makes the next [`Head::locate`] begin at the probable slot of `id`.
+    #[inline]
+    pub fn expect(&mut self, id: SeriesId) {
+        self.next = self.table.guess(id).unwrap_or(self.next);
+    }
+
+    /// Prefetches all that an append to the expected series needs, by returning a value that depends on it.
+    #[inline]
+    pub fn prefetch_expected(&self) -> usize {
+        let of_series = self.slots().contains(&self.next).then(|| {
+            let series = &self.series[self.next as usize];
+            series.id.0 as usize ^ series.prefetch() ^ self.activity.until(self.next) as usize
+        });
+        self.minutes.prefetch() ^ self.oldest().unwrap_or(0) as usize ^ of_series.unwrap_or(0)
+    }
+
     /// Replaces the contents of `slots` with the slot of each id, or `None` for an unknown series.
     pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId> + Clone, slots: &mut Vec<Option<u32>>) {
         // Load all that an append needs now, so that the cache misses overlap.
-        let mut prefetched = self.minutes.prefetch() ^ self.oldest().unwrap_or(0) as usize;
+        let mut prefetched = 0;
         let id_in = |slot: usize| {
             let series = &self.series[slot];
             prefetched ^= series.prefetch() ^ self.activity.until(slot as u32) as usize;

@@ -444,6 +444,7 @@ impl ShardGroup {
         shard.define(*key, &rows.definitions, *is_too_large);
         let head = &mut shard.head;
         let slots = &shard.slots;
+        let mut recorded = None;
         let mut lost = 0;
         let mut slot = |number: u32| {
             let slot = slots.get(number);
@@ -453,7 +454,9 @@ impl ShardGroup {
         for &(number, t, v) in &rows.floats {
             let Some(slot) = slot(number) else { continue };
             head.append_float(*now, slot, t, 0, v);
-            head.record_range(TimeRange::new(t, t));
+            if recorded.replace(t) != Some(t) {
+                head.record_range(TimeRange::new(t, t));
+            }
         }
         for (number, t, start, other) in rows.others() {
             let Some(slot) = slot(number) else { continue };
