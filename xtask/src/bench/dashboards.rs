@@ -157,12 +157,7 @@ fn store(bench: &Bench<'_>, scenario: Scenario, system: System) -> Result<Vec<Se
         format!("FAKETIME={offset_s:+}s"),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
     ];
-    let bench = Bench {
-        environment,
-        home: bench.home.join(format!("{scenario:?}")),
-        path: bench.path.clone(),
-        ..*bench
-    };
+    let bench = Bench { environment, home: bench.home.join(format!("{scenario:?}")), ..bench.clone() };
     let mut servers = match scenario {
         Scenario::Cluster => bench.start_cluster(system, 3, &[&memory, "--shards=256"])?,
         _ => vec![bench.start_with("dashboards", system, &[memory])?],

@@ -17,7 +17,7 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let mut nodes = bench.start_cluster(System::Sarsen, 3, &[MEMORY_BUDGET])?;
     let upstreams: String = nodes.iter().map(|node| format!("server 127.0.0.1:{};\n", node.port)).collect();
     std::fs::write(bench.home.join("upstreams.conf"), upstreams).context("configuring nginx")?;
-    let nginx = Server::start(System::Nginx, bench.home.join("nginx"), Command::new(peers::nginx()?))?;
+    let nginx = Server::start(System::Nginx, bench.home.join("nginx"), Command::new(peers::nginx()?), None)?;
 
     let mut command = load::command()?;
     command.args(["--connections=32", "--churn=1h", "--query-every=10s", "--url", &nginx.url("")]);

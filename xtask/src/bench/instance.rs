@@ -1,4 +1,4 @@
-//! Benchmark of one node with nine million series in real time, beside queries, across a flush and a `kill -9`.
+//! Benchmark of one node with nine million series in a cgroup: in real time, beside queries, across a flush and a `kill -9`.
 
 use super::load::{self, Load, Report};
 use super::server::Server;
@@ -9,6 +9,7 @@ use std::slice::from_ref;
 use std::time::{Duration, Instant};
 
 const SERIES: u64 = 9_000_000;
+const MEMORY_BYTES: u64 = 12 << 30;
 const DURATION: &str = "--duration=45m";
 /// Any 42 minutes include a whole flush.
 const KILL_AFTER: Duration = Duration::from_mins(42);
@@ -34,6 +35,7 @@ fn totals(server: &Server) -> Result<[f64; 4]> {
 }
 
 pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let bench = bench.limited_to(MEMORY_BYTES);
     for system in bench.turns().filter(|system| system.is_sarsen()) {
         let mut add = |quantity: &str, figure| table.add(&format!("instance: {quantity}"), system, figure);
         let mut server = bench.start("instance", system)?;

@@ -4,6 +4,8 @@
 
 mod blocks;
 mod bodies;
+mod capacity;
+mod cgroup;
 mod churned;
 mod cluster;
 mod dashboards;
@@ -24,7 +26,8 @@ mod table;
 
 use crate::process::must;
 use crate::{peers, workspace};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use cgroup::Cgroup;
 use server::{Server, System};
 use std::ffi::OsString;
 use std::fs;
@@ -51,7 +54,7 @@ pub struct Options {
     /// How often each system is measured; the tables show medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Active series of the parts `ingest`, `protocols`, `cluster`, `rebuild` and `endurance`
+    /// Active series of the parts `ingest`, `protocols`, `cluster`, `rebuild`, `capacity` and `endurance`
     #[arg(long, default_value_t = 100_000)]
     series: u64,
     /// Their scrapes after the first
@@ -82,7 +85,9 @@ enum Part {
     Rebuild,
     /// CPU time to catch up, replace a node and heal a page, with one shard of 470,000 series
     Shard,
-    /// Nine million series on one node for 45 minutes, across a flush and a `kill -9`
+    /// Flushes, repair and queries of three nodes with 1 GiB each; needs root or systemd
+    Capacity,
+    /// Nine million series on one node with 12 GiB for 45 minutes, across a flush and a `kill -9`
     Instance,
     /// Lookups and long queries over two weeks of short-lived pods; Sarsen merges them after ten minutes
     Churned,
@@ -103,6 +108,7 @@ enum Part {
 }
 
 /// State shared by all parts of a benchmark run.
+#[derive(Clone)]
 struct Bench<'a> {
     options: &'a Options,
     home: PathBuf,
@@ -110,9 +116,16 @@ struct Bench<'a> {
     path: OsString,
     /// Further variables for Sarsen, each as `NAME=VALUE`.
     environment: Vec<String>,
+    /// Memory limit of each server.
+    memory_bytes: Option<u64>,
 }
 
 impl Bench<'_> {
+    /// Returns a copy that starts each server in a cgroup of its own.
+    fn limited_to(&self, memory_bytes: u64) -> Self {
+        Bench { memory_bytes: Some(memory_bytes), ..self.clone() }
+    }
+
     /// Starts a system with an empty data directory.
     fn start(&self, part: &str, system: System) -> Result<Server> {
         self.start_with(part, system, &[])
@@ -126,6 +139,11 @@ impl Bench<'_> {
         if system.is_sarsen() {
             command.args(&self.environment);
         }
+        let cgroup = self.memory_bytes.map(Cgroup::new).transpose()?;
+        if let Some(cgroup) = &cgroup {
+            cgroup.enter(&mut command);
+        }
+
         let baseline = self.options.baseline.as_ref().context("name the other build with --baseline");
         match system {
             System::Sarsen => command.arg(workspace::sarsen()?).arg("server").args(flags),
@@ -134,7 +152,14 @@ impl Bench<'_> {
             System::Prometheus => command.arg("prometheus"),
             System::Nginx => unreachable!("BUG: nginx is no database"),
         };
-        Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), command)
+        let dir = self.home.join(format!("{part}-{system:?}").to_lowercase());
+        let server = Server::start(system, dir, command, cgroup)?;
+
+        if let Some(bytes) = self.memory_bytes {
+            let budget = server.metric("sarsen_memory_budget_bytes")?;
+            ensure!(budget < bytes as f64, "the cgroup does not limit the server to {bytes} bytes");
+        }
+        Ok(server)
     }
 
     /// Starts a cluster in three zones, and waits until it is safe.
@@ -184,8 +209,8 @@ impl Bench<'_> {
 pub fn run(options: &Options) -> Result<ExitCode> {
     let path = peers::ensure(&std::env::var_os("PATH").unwrap_or_default())?;
     must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
-    let bench =
-        Bench { options, home: workspace::target_dir()?.join("bench"), path, environment: Vec::new() };
+    let home = workspace::target_dir()?.join("bench");
+    let bench = Bench { options, home, path, environment: Vec::new(), memory_bytes: None };
     let wants = |part| options.parts.contains(&part);
     let mut table = Table::new(&options.systems);
     // The blocks are written first, so that they are merged while the other parts run.
@@ -208,6 +233,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wants(Part::Shard) {
         shard::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Capacity) {
+        capacity::measure(&bench, &mut table)?;
     }
     if wants(Part::Instance) {
         instance::measure(&bench, &mut table)?;

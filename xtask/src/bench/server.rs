@@ -1,5 +1,6 @@
 //! Runs a benchmarked system as a child process.
 
+use super::cgroup::Cgroup;
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{Read, Write};
@@ -39,6 +40,7 @@ pub struct Server {
     pub cluster_port: u16,
     command: Command,
     child: Child,
+    _cgroup: Option<Cgroup>,
 }
 
 impl Drop for Server {
@@ -49,7 +51,12 @@ impl Drop for Server {
 
 impl Server {
     /// Empties `dir`, starts the system and waits until it is ready. `command` is its program, without flags.
-    pub fn start(system: System, dir: PathBuf, mut command: Command) -> Result<Server> {
+    pub fn start(
+        system: System,
+        dir: PathBuf,
+        mut command: Command,
+        cgroup: Option<Cgroup>,
+    ) -> Result<Server> {
         if dir.exists() {
             fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
         }
@@ -62,7 +69,8 @@ impl Server {
         add_flags(&mut command, system, &dir, [port, graphite_port, cluster_port])?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| format!("starting {system:?}"))?;
-        let mut server = Server { system, dir, port, graphite_port, cluster_port, command, child };
+        let mut server =
+            Server { system, dir, port, graphite_port, cluster_port, command, child, _cgroup: cgroup };
         server.wait_until_ready()?;
         Ok(server)
     }

@@ -28,7 +28,7 @@ fn data(node: &Server, path: &str) -> Result<Value> {
     Ok(serde_json::from_str::<Value>(&node.call("GET", path)?)?["data"].take())
 }
 
-fn count(node: &Server) -> Result<Value> {
+pub fn count(node: &Server) -> Result<Value> {
     Ok(data(node, QUERY)?["result"][0]["value"][1].take())
 }
 
@@ -39,7 +39,11 @@ fn is_healed(node: &Server) -> Result<bool> {
 }
 
 /// Queries all nodes until the cluster is healed and `is_done`. Returns the seconds, and the median query time in ms.
-fn query_until(nodes: &[Server], expected: &Value, is_done: impl Fn() -> Result<bool>) -> Result<[f64; 2]> {
+pub fn query_until(
+    nodes: &[Server],
+    expected: &Value,
+    is_done: impl Fn() -> Result<bool>,
+) -> Result<[f64; 2]> {
     let began = Instant::now();
     let mut times_ms = Vec::new();
     let mut checks = 0;
