@@ -71,7 +71,7 @@ impl Share {
     /// sixteenths of the budget.
     fn bounds(self) -> (u64, u64) {
         match self {
-            Share::Head => (8, 15),
+            Share::Head => (11, 15),
             Share::Caches => (2, 12),
             Share::Maintenance => (4, 15),
             Share::Writes => (8, 16),
@@ -501,10 +501,10 @@ mod tests {
     #[test]
     fn only_a_request_that_can_never_fit_fails_permanently() {
         let ledger = ledger();
-        assert!(matches!(ledger.reserve(Share::Head, 9 * PART), Err(Denied::Limit { .. })));
+        assert!(matches!(ledger.reserve(Share::Head, 12 * PART), Err(Denied::Limit { .. })));
         let _held = ledger.reserve(Share::Head, 5 * PART).unwrap();
-        assert!(is_busy(ledger.reserve(Share::Head, 5 * PART)));
-        assert_eq!((ledger.total(), ledger.available(Share::Head)), (5 * PART, 3 * PART));
+        assert!(is_busy(ledger.reserve(Share::Head, 7 * PART)));
+        assert_eq!((ledger.total(), ledger.available(Share::Head)), (5 * PART, 6 * PART));
     }
 
     #[test]

@@ -331,7 +331,7 @@ pub fn storage_options(
     options.retention_grace_ms = u64::try_from(config.retention_grace.as_millis()).unwrap_or(u64::MAX);
     options.series_max = limits.series_max.or(|| ledger.limit(Share::Head) / SERIES_BYTES);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
-    options.head_bytes_max = ledger.budget() / 3;
+    options.head_bytes_max = ledger.limit(Share::Head);
     // The log has two buffers: one is being written while the other fills.
     options.wal.pending_bytes_max = memory::queue_bytes_max(&ledger) / 2;
     options.wal_bytes_max = limits.wal_bytes_max.or(|| default_wal_bytes(ledger.budget(), total)).0;

@@ -134,14 +134,14 @@ fn long_labels_are_refused_by_their_size_and_a_restart_needs_only_half_the_memor
         let engine = world.open();
         assert_eq!(offer(&engine, fleet, 0..2_000, NOW).unwrap(), 2_000);
         let stored: u64 = (0..80).map(|n| offer(&engine, long, n * 100..(n + 1) * 100, NOW).unwrap()).sum();
-        assert!((2_500..4_000).contains(&stored), "{stored} series");
+        assert!((4_400..7_000).contains(&stored), "{stored} series");
         assert_eq!(engine.series_limit().unwrap().key, "limits.memory_bytes_max");
         assert_eq!(engine.explosion().unwrap().metric, "long");
         assert_eq!(offer(&engine, fleet, 0..2_500, NOW + 1).unwrap(), 2_500);
         digest(&engine)
     });
     world.options.ledger = Ledger::new(32 * MIB);
-    within(24 * MIB, "the restart", || {
+    within(26 * MIB, "the restart", || {
         let engine = world.open();
         assert_eq!((digest(&engine), engine.stats().head_samples), (stored, 0));
         (80..100).for_each(|n| _ = offer(&engine, long, n * 100..(n + 1) * 100, NOW + 2).unwrap());
@@ -156,8 +156,32 @@ fn shared_long_labels_are_limited_too() {
     let (engine, value) = (world.open(), "x".repeat(60_000));
     let shared = |i| labels("shared", i).with("same", &value);
     let stored: u64 = (0..80).map(|n| offer(&engine, shared, n * 50..(n + 1) * 50, NOW).unwrap()).sum();
-    assert!(stored < 3_000, "{stored} series");
+    assert!(stored < 4_000, "{stored} series");
     within(16 * MIB, "the flush", || engine.flush_all().unwrap());
+}
+
+#[test]
+#[ignore = "needs time"]
+fn samples_have_their_room_above_the_active_series() {
+    const BUDGET: u64 = 32 * MIB;
+    // These series take 6/32 and 11/32 of the budget. A flush is due 2/32 above them, but not below 10/32.
+    for (series, flushed_at) in [(1_500, 10), (2_700, 13)] {
+        let world = world(BUDGET, 4);
+        let engine = world.open();
+        assert_eq!(offer(&engine, long, 0..series, NOW - 800_000).unwrap(), u64::from(series));
+
+        let mut used = 0;
+        for round in 0.. {
+            if engine.relieve().unwrap().flushed > 0 {
+                break;
+            }
+            let row = |n: u64| (NOW - 799_000 + n as i64, f64::from_bits(noise(n) >> 2));
+            write(&engine, &long(0), &Vec::from_iter((round * 10_000..(round + 1) * 10_000).map(row)));
+            used = world.options.ledger.used(Share::Head);
+        }
+        assert_eq!(used / (BUDGET / 32), flushed_at, "{series} series");
+        assert_eq!(engine.active_series(), u64::from(series));
+    }
 }
 
 /// Number of samples of the dense series. Decoded, they take 46 MiB.

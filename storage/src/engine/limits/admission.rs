@@ -189,7 +189,7 @@ impl Admission {
     fn free(&self, budget: &Budget) -> (f64, f64) {
         let free = |used: u64, max: u64| max.saturating_sub(used) as f64 / max.max(1) as f64;
         let series = free(budget.active_series.load(Relaxed), self.series_max);
-        (series, free(budget.active_bytes(), budget.bytes_at(Level::ActiveSeries)))
+        (series, free(budget.active_bytes(), budget.active_bytes_max()))
     }
 
     /// Decides on a new series that takes memory until the next flush, but no place.
@@ -228,7 +228,7 @@ impl Admission {
         {
             return Verdict::Wait(reason);
         }
-        let of_memory = head::weight(labels.len()) as f64 / budget.bytes_at(Level::ActiveSeries) as f64;
+        let of_memory = head::weight(labels.len()) as f64 / budget.active_bytes_max() as f64;
         let is_moved = holding == Holding::Arriving && free > 0.0;
         if !is_moved && !growth.admit(metric, of_memory.max(1.0 / self.series_max as f64), free) {
             return Verdict::Refuse;
@@ -291,8 +291,7 @@ impl Engine {
 
     /// See [`model::Replica::occupancy`].
     pub(in crate::engine) fn measure_occupancy(&self) -> Occupancy {
-        let limit =
-            SeriesLoad { count: self.admission.series_max, bytes: self.budget.bytes_at(Level::ActiveSeries) };
+        let limit = SeriesLoad { count: self.admission.series_max, bytes: self.budget.active_bytes_max() };
         let shards = self.shards.iter().map(|shard| (shard.number, shard.state.lock().counted.active()));
         let shards = shards.filter(|(_, load)| load.count > 0).collect();
         Occupancy { limit, shards, snapshots: self.snapshot_totals(), disk_free: None }

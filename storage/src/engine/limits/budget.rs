@@ -1,13 +1,15 @@
 //! The engine's memory limits, derived from the node's [`Ledger`], and the count of its heads.
 //!
+//! Active series may take 14/32 of the budget. The room for samples and idle series begins above them, or at 8/32 if they
+//! take less:
+//!
 //! ```text
-//! heads above  8/16 of their share   (active series only) new series are refused
-//!             10/16                  everything is flushed, idle series are released, and large batches wait
-//!             11/16                  backfills are slowed down
-//!             13/16                  backfills and repair of series that are not in memory wait
-//!             14/16                  all backfills and repair wait
-//!             15/16                  new active series wait, and a start replays the log into blocks
-//!             16/16                  all writes wait, which happens only if flushes fail or cannot keep up
+//! that room is used above  2/32 of the budget   everything is flushed, idle series are released, and large batches wait
+//!                          3/32                 backfills are slowed down
+//!                          5/32                 backfills and repair of series that are not in memory wait
+//!                          6/32                 all backfills and repair wait
+//!                          7/32                 new active series wait, and a start replays the log into blocks
+//!                          8/32                 all writes wait, which happens only if flushes fail or cannot keep up
 //! ```
 
 use crate::Result;
@@ -21,16 +23,20 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Granularity of a head's reservation, so that most appends touch no shared counter.
 const STEP_BYTES: usize = 4096;
 
-/// A size of the heads, in sixteenths of their share.
+/// Maximum memory of the active series, in thirty-seconds of the budget. With [`Level::Full`], this is [`Share::Head`].
+const ACTIVE_MAX: u64 = 14;
+/// Memory that samples may use in place of active series, in thirty-seconds of the budget.
+const ACTIVE_MIN: u64 = 8;
+
+/// A size of the heads above their active series, in thirty-seconds of the budget.
 #[derive(Clone, Copy)]
 pub(in crate::engine) enum Level {
-    ActiveSeries = 8,
-    Flush = 10,
-    SlowBackfill = 11,
-    NewBackfill = 13,
-    Backfill = 14,
-    NewSeries = 15,
-    Full = 16,
+    Flush = 2,
+    SlowBackfill = 3,
+    NewBackfill = 5,
+    Backfill = 6,
+    NewSeries = 7,
+    Full = 8,
 }
 
 /// The totals of all heads.
@@ -103,8 +109,23 @@ impl Budget {
         }
     }
 
+    fn thirty_seconds(&self, count: u64) -> u64 {
+        self.ledger.budget() / 32 * count
+    }
+
+    pub fn active_bytes_max(&self) -> u64 {
+        self.thirty_seconds(ACTIVE_MAX)
+    }
+
+    /// Returns the size of the heads at `level`, with the series that are active now.
     pub fn bytes_at(&self, level: Level) -> u64 {
-        self.ledger.limit(Share::Head) / 16 * level as u64
+        let active = self.active_bytes().clamp(self.thirty_seconds(ACTIVE_MIN), self.active_bytes_max());
+        active + self.thirty_seconds(level as u64)
+    }
+
+    /// Returns the size of the heads at `level` on a node that is at its series limit.
+    pub fn bytes_max_at(&self, level: Level) -> u64 {
+        self.thirty_seconds(ACTIVE_MAX + level as u64)
     }
 
     pub fn head_bytes(&self) -> u64 {
@@ -122,12 +143,12 @@ impl Budget {
 
     /// Returns the maximum memory of the metric metadata.
     pub fn metadata_bytes_max(&self) -> usize {
-        (self.ledger.limit(Share::Head) / 16) as usize
+        self.thirty_seconds(1) as usize
     }
 
     /// Returns the maximum memory of the exemplars.
     pub fn exemplar_bytes_max(&self) -> usize {
-        (self.ledger.limit(Share::Head) / 8) as usize
+        self.thirty_seconds(2) as usize
     }
 
     /// Returns the maximum memory of one block builder, and of the inputs of one merge.

@@ -6,7 +6,6 @@
 
 use crate::engine::Engine;
 use crate::engine::limits::admission::metric_of;
-use crate::engine::limits::budget::Level;
 use crate::shard::{ShardStore, State};
 use crate::{Result, block, head};
 use model::{Samples, TimeRange, value};
@@ -42,7 +41,7 @@ impl Engine {
             }
         }
         // Leave more than the reserve of the series limit.
-        let bytes_max = self.budget.bytes_at(Level::ActiveSeries) / 8 * 7;
+        let bytes_max = self.budget.active_bytes_max() / 8 * 7;
         for (done, shard) in flushed.iter().enumerate() {
             let share = bytes_max.saturating_sub(self.budget.active_bytes()) / (flushed.len() - done) as u64;
             self.restore_flushed(shard, since, share as usize);

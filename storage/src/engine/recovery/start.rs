@@ -107,7 +107,7 @@ impl<'a> Start<'a> {
         let heads = blocks.iter().map(|blocks| head_after(blocks, now)).collect();
         let bytes_at = |level| match self.usage {
             OpenFor::Inspect(_) => u64::MAX,
-            OpenFor::Serve(_, SpillAbove::HeadShare) => self.budget.bytes_at(level),
+            OpenFor::Serve(_, SpillAbove::HeadShare) => self.budget.bytes_max_at(level),
             OpenFor::Serve(_, SpillAbove::Budget) => self.budget.ledger.budget(),
         };
         let setup = Setup {
