@@ -3,7 +3,7 @@
 use crate::world::{Rows, World, labels};
 use disk::CrashVfs;
 use model::{
-    AppendOptions, Deletion, Holding, Labels, Matcher, RejectReason, Replica, Shard, Sink, TimeRange,
+    AppendOptions, Deletion, Holding, Labels, Ledger, Matcher, RejectReason, Replica, Shard, Sink, TimeRange,
     namespace, value,
 };
 use std::ops::Range;
@@ -152,6 +152,30 @@ fn known_series_keep_their_places_across_restarts() {
         assert_eq!(engine.active_series(), u64::from(LIMIT), "flushed: {is_flushed}, downtime: {downtime}");
         assert_eq!(fill(&engine, "b", NOW + downtime + 1), 0);
         assert_eq!(fill(&engine, "a", NOW + downtime + 1), LIMIT);
+    }
+}
+
+#[test]
+fn series_that_fill_the_memory_keep_their_places_across_restarts() {
+    for (is_flushed, shards) in [(false, 4), (true, 4), (true, 64)] {
+        let mut world = world();
+        world.options.shards = shards;
+        world.options.series_max = u64::MAX;
+        world.options.ledger = Ledger::new(8 << 20);
+        let engine = world.open();
+        let metrics = (0..).take_while(|n| offer(&engine, &format!("m{n}"), 0..50, NOW) == 50).count();
+        assert_eq!(engine.series_limit().unwrap().key, "limits.memory_bytes_max");
+
+        let active = engine.active_series();
+        if is_flushed {
+            engine.flush_all().unwrap();
+        }
+        drop(engine);
+
+        let engine = world.open();
+        assert_eq!(engine.active_series(), active, "flushed: {is_flushed}, shards: {shards}");
+        fill(&engine, "new", NOW + 1);
+        assert!((0..metrics).all(|n| offer(&engine, &format!("m{n}"), 0..50, NOW + 1) == 50));
     }
 }
 

@@ -1,11 +1,12 @@
 //! Restores the series that were active when the engine stopped, so that they keep their places.
 //!
 //! They are found in the replayed heads, and in the newest blocks if everything was flushed shortly before the stop.
-//! They may exceed a lowered series limit, but not the memory. If that is short, the smallest metrics come first, so
-//! that an explosion does not displace other series.
+//! They may exceed a lowered series limit, but not the memory. If they do not all fit, the smallest metrics come first,
+//! so that an explosion does not displace other series.
 
 use crate::engine::Engine;
 use crate::engine::limits::admission::metric_of;
+use crate::engine::limits::budget::Level;
 use crate::shard::{ShardStore, State};
 use crate::{Result, block, head};
 use model::{Samples, TimeRange, value};
@@ -26,30 +27,44 @@ impl Engine {
         let newest = self.shards.iter().filter_map(|shard| shard.state.lock().newest()).max();
         let Some(stopped) = newest.max(last_use) else { return };
         let since = self.admission.current_since(stopped.min(self.clock.now().0));
-        let until = self.admission.active_until();
-        let mut flushed = Vec::new();
-        for shard in &self.shards {
-            let State { head, counted, blocks, .. } = &mut *shard.state.lock();
-            for slot in head.slots() {
-                if head.series[slot as usize].is_current(since) {
-                    head.set_active(slot, until);
-                }
-            }
-            self.budget.update(head, counted);
-            if blocks.iter().any(|block| block.meta().span.max.0 >= since) {
-                flushed.push(shard);
-            }
+        let has_flushed =
+            |shard: &&ShardStore| shard.blocks().iter().any(|block| block.meta().span.max.0 >= since);
+        let flushed = Vec::from_iter(self.shards.iter().filter(has_flushed));
+        let room = |bytes_max: u64| bytes_max.saturating_sub(self.budget.active_bytes());
+
+        // The same series may take somewhat more memory than before the stop.
+        let bytes_max = self.budget.bytes_max_at(Level::Flush);
+        self.activate_only_replayed(since);
+        if flushed.iter().all(|shard| self.restore_flushed(shard, since, room(bytes_max))) {
+            return;
         }
-        // Leave more than the reserve of the series limit.
+
+        // The node has less memory now. Leave more than the reserve of the series limit.
         let bytes_max = self.budget.active_bytes_max() / 8 * 7;
+        self.activate_only_replayed(since);
         for (done, shard) in flushed.iter().enumerate() {
-            let share = bytes_max.saturating_sub(self.budget.active_bytes()) / (flushed.len() - done) as u64;
-            self.restore_flushed(shard, since, share as usize);
+            self.restore_flushed(shard, since, room(bytes_max) / (flushed.len() - done) as u64);
         }
     }
 
-    /// Activates the current series of a shard's blocks, until they take `bytes` of memory.
-    fn restore_flushed(&self, shard: &ShardStore, since: i64, bytes: usize) {
+    /// Activates the series that have a current sample in a head, and releases those that have no sample there.
+    fn activate_only_replayed(&self, since: i64) {
+        let until = self.admission.active_until();
+        for shard in &self.shards {
+            let mut state = shard.state.lock();
+            let head = &mut state.head;
+            let had_active = head.active_count() > 0;
+            for slot in head.slots() {
+                head.set_active(slot, if head.series[slot as usize].is_current(since) { until } else { 0 });
+            }
+
+            let dropped = if had_active { head.drop_idle() } else { 0 };
+            self.count_head(&mut state, dropped);
+        }
+    }
+
+    /// Activates the current series of a shard's blocks, until they take `bytes` of memory. Returns whether all fit.
+    fn restore_flushed(&self, shard: &ShardStore, since: i64, bytes: u64) -> bool {
         // Unreadable series are admitted again like new ones. Separate readers leave the damage to queries and the scrub.
         let (files, mut metrics) = (block::Files::new(self.dir.vfs.clone(), 0), Vec::new());
         for block in shard.blocks().iter().filter(|block| block.meta().span.max.0 >= since) {
@@ -58,16 +73,17 @@ impl Engine {
             });
         }
         metrics.sort_by_key(|metric| metric.weight);
+
         let State { head, counted, .. } = &mut *shard.state.lock();
-        let (until, before, bytes_max) =
-            (self.admission.active_until(), head.series.len(), head.bytes() + bytes);
+        let until = self.admission.active_until();
+        let before = head.series.len();
+        let bytes_max = head.bytes() as u64 + bytes;
         let mut cursors = std::collections::HashMap::new();
         for metric in &metrics {
             let cursor = cursors.entry(metric.block.number()).or_insert_with(|| metric.block.cursor());
             for &number in &metric.series {
-                let Some(Ok(labels)) = (head.bytes() < bytes_max).then(|| cursor.labels(number)) else {
-                    break;
-                };
+                let has_room = (head.bytes() as u64) < bytes_max;
+                let Some(Ok(labels)) = has_room.then(|| cursor.labels(number)) else { break };
                 let id = self.key.id(labels.as_bytes());
                 let slot = head.find(id).unwrap_or_else(|| head.create(id, labels.as_bytes()));
                 // A later stale marker has ended the series.
@@ -76,8 +92,10 @@ impl Engine {
                 }
             }
         }
+
         self.counters.series.fetch_add((head.series.len() - before) as u64, Relaxed);
         self.budget.update(head, counted);
+        (head.bytes() as u64) < bytes_max
     }
 }
 
