@@ -65,16 +65,24 @@ impl Engine {
 
     /// Activates the current series of a shard's blocks, until they take `bytes` of memory. Returns whether all fit.
     fn restore_flushed(&self, shard: &ShardStore, since: i64, bytes: u64) -> bool {
+        let blocks = shard.blocks();
+        let State { head, counted, .. } = &mut *shard.state.lock();
+        let is_replayed = |labels: &[u8]| {
+            let bounds = head.find(self.key.id(labels)).and_then(|slot| head.series[slot as usize].bounds());
+            bounds.is_some_and(|(_, last)| last >= since)
+        };
+
         // Unreadable series are admitted again like new ones. Separate readers leave the damage to queries and the scrub.
-        let (files, mut metrics) = (block::Files::new(self.dir.vfs.clone(), 0), Vec::new());
-        for block in shard.blocks().iter().filter(|block| block.meta().span.max.0 >= since) {
+        let files = block::Files::new(self.dir.vfs.clone(), 0);
+        let mut metrics = Vec::new();
+        for block in blocks.iter().filter(|block| block.meta().span.max.0 >= since) {
             let _ = block::Reader::open(&files, &block.meta().path).and_then(|copy| {
-                find_current(&Arc::new(copy.with_deletions(block.deletions().clone())), since, &mut metrics)
+                let copy = Arc::new(copy.with_deletions(block.deletions().clone()));
+                find_current(&copy, since, is_replayed, &mut metrics)
             });
         }
         metrics.sort_by_key(|metric| metric.weight);
 
-        let State { head, counted, .. } = &mut *shard.state.lock();
         let until = self.admission.active_until();
         let before = head.series.len();
         let bytes_max = head.bytes() as u64 + bytes;
@@ -86,10 +94,7 @@ impl Engine {
                 let Some(Ok(labels)) = has_room.then(|| cursor.labels(number)) else { break };
                 let id = self.key.id(labels.as_bytes());
                 let slot = head.find(id).unwrap_or_else(|| head.create(id, labels.as_bytes()));
-                // A later stale marker has ended the series.
-                if head.series[slot as usize].bounds().is_none_or(|(_, last)| last < since) {
-                    head.set_active(slot, until);
-                }
+                head.set_active(slot, until);
             }
         }
 
@@ -100,31 +105,43 @@ impl Engine {
 }
 
 /// Appends the series of `block` whose last sample is at `since` or later, and is neither deleted nor a stale marker.
-fn find_current(block: &Arc<block::Reader>, since: i64, into: &mut Vec<Metric>) -> Result<()> {
-    let (mut cursor, mut reading) = (block.cursor(), block::SampleCursor::default());
-    let (mut samples, mut name) = (Samples::default(), None);
+///
+/// Skips the series whose labels satisfy `is_replayed`, because their later samples decide. Usually those are nearly all.
+fn find_current(
+    block: &Arc<block::Reader>,
+    since: i64,
+    is_replayed: impl Fn(&[u8]) -> bool,
+    into: &mut Vec<Metric>,
+) -> Result<()> {
+    let mut cursor = block.cursor();
+    let mut reading = block::SampleCursor::default();
+    let mut labels = Vec::new();
+    let mut samples = Samples::default();
+    let mut name = None;
     for number in 0..block.series_count() {
+        labels.clear();
+        cursor.bytes(number, &mut labels)?;
+        if is_replayed(&labels) {
+            continue;
+        }
+
         let last = reading.span(block, number)?.max.0;
         if last < since {
             continue;
         }
         samples.clear();
         reading.read(block, number, TimeRange::new(last, last), &mut samples)?;
-        if samples
-            .values
-            .iter()
-            .chain(samples.histograms.iter().map(|row| &row.2.sum))
-            .all(|&v| value::is_stale(v))
-        {
+        let mut values = samples.values.iter().chain(samples.histograms.iter().map(|row| &row.2.sum));
+        if values.all(|&value| value::is_stale(value)) {
             continue;
         }
-        let labels = cursor.labels(number)?;
-        if name.as_deref() != Some(metric_of(labels.as_bytes())) {
-            name = Some(metric_of(labels.as_bytes()).to_vec());
+
+        if name.as_deref() != Some(metric_of(&labels)) {
+            name = Some(metric_of(&labels).to_vec());
             into.push(Metric { weight: 0, block: block.clone(), series: Vec::new() });
         }
         let metric = into.last_mut().expect("BUG: the metric was just added");
-        metric.weight += head::weight(labels.as_bytes().len());
+        metric.weight += head::weight(labels.len());
         metric.series.push(number);
     }
     Ok(())
