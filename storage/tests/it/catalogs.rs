@@ -215,11 +215,16 @@ proptest! {
     fn catalogs_and_their_damage_change_no_answer(
         steps in prop::collection::vec(step(), 10..60),
         cache_bytes in select(vec![0, 1 << 20]),
+        (panel, panel_range) in (selector(), range()),
     ) {
         let mut subjects = [false, true].map(|has_catalogs| Subject::new(has_catalogs, cache_bytes));
         for step in &steps {
             let [expected, found] = subjects.each_mut().map(|subject| subject.perform(step));
             prop_assert_eq!(found, expected, "{:?}", step);
+
+            // A repeated selector finds its matches in the cache.
+            let [expected, found] = subjects.each_ref().map(|one| read(one.engine.as_ref().unwrap(), &panel, panel_range));
+            prop_assert_eq!(found, expected, "after {:?}", step);
         }
     }
 }

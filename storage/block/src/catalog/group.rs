@@ -18,6 +18,32 @@ use std::sync::Arc;
 const NEIGHBOURHOOD_ROWS: u32 = 1024;
 const SPARSE_MAX: usize = 16;
 
+/// Maximum number of locations in [`Matches`]. More would not fit a cache, once each shard has added its own.
+const MATCHED_LOCATIONS_MAX: usize = 2048;
+
+/// The rows that a selector matched in some blocks of a catalog, for a cache. They depend on no deletion.
+pub struct Matches(Vec<MatchedRow>);
+
+struct MatchedRow {
+    /// The caller's number for the labels.
+    series: u32,
+    is_sparse: bool,
+    presence: Presence,
+    locations: Vec<Location>,
+}
+
+impl Matches {
+    /// Returns the caller's number for each series.
+    pub fn series(&self) -> impl Iterator<Item = u32> {
+        self.0.iter().map(|row| row.series)
+    }
+
+    /// Returns the heap memory in bytes.
+    pub fn memory(&self) -> usize {
+        self.0.iter().map(|row| size_of::<MatchedRow>() + size_of_val(&row.locations[..])).sum()
+    }
+}
+
 /// A series in a block.
 pub struct Place(Kind);
 
@@ -145,6 +171,62 @@ impl Group {
         })
     }
 
+    /// Returns one bit for each block, which is set if the block overlaps `range` and `is_wanted`.
+    pub fn wanted(&self, range: TimeRange, is_wanted: &dyn Fn(&Reader) -> bool) -> u64 {
+        let has_bit = |block: &Reader| block.meta().span.overlaps(&range) && is_wanted(block);
+        self.blocks.iter().enumerate().fold(0, |bits, (at, block)| bits | u64::from(has_bit(block)) << at)
+    }
+
+    /// Returns the rows that match in the [`wanted`](Group::wanted) blocks, unless they are too many. `number_of` gets
+    /// the canonical labels of each.
+    pub fn matches(
+        &self,
+        matchers: &[Matcher],
+        wanted: u64,
+        number_of: &mut dyn FnMut(&[u8]) -> u32,
+    ) -> Result<Option<Matches>> {
+        let searched = self.search(|catalog| {
+            let mut matched = Vec::new();
+            for part in &catalog.summary.parts {
+                let rows = matching_rows(catalog, part, matchers)?;
+                if (matched.len() + rows.len()) * wanted.count_ones() as usize > MATCHED_LOCATIONS_MAX {
+                    return Ok(None);
+                }
+
+                read_rows(catalog, part, &rows, wanted, |row, is_sparse| {
+                    if !row.locations.is_empty() {
+                        let series = number_of(&row.labels);
+                        let locations = row.locations.clone();
+                        matched.push(MatchedRow { series, is_sparse, presence: row.presence, locations });
+                    }
+                    Ok(true)
+                })?;
+            }
+            Ok(Some(Matches(matched)))
+        });
+        Ok(searched?.flatten())
+    }
+
+    /// Like [`Group::select`], for the `matches` of the same `wanted` blocks. `visit` gets the number of the labels.
+    pub fn select_matches(
+        &self,
+        matches: &Matches,
+        range: TimeRange,
+        wanted: u64,
+        visit: &mut dyn FnMut(u32, &mut Vec<Place>) -> Result<()>,
+    ) -> Result<bool> {
+        let searched = self.search(|catalog| {
+            let mut placer = self.placer(catalog, range, wanted);
+            for row in &matches.0 {
+                if placer.place(row.presence, &row.locations, row.is_sparse)? {
+                    visit(row.series, &mut placer.places)?;
+                }
+            }
+            Ok(())
+        });
+        Ok(searched?.is_some())
+    }
+
     fn visit_rows(
         &self,
         range: TimeRange,
@@ -152,45 +234,38 @@ impl Group {
         visit: Visit<'_>,
         rows_of: impl Fn(&Catalog, &Part) -> Result<Vec<u32>>,
     ) -> Result<bool> {
-        let bits = |has: &dyn Fn(&Reader) -> bool| {
-            self.blocks.iter().enumerate().fold(0, |bits, (at, block)| bits | u64::from(has(block)) << at)
-        };
-        let overlapping = bits(&|block| block.meta().span.overlaps(&range));
-        let wanted = overlapping & bits(is_wanted);
+        let wanted = self.wanted(range, is_wanted);
         if wanted == 0 {
             return Ok(true);
         }
 
         let searched = self.search(|catalog| {
-            let mut placer = Placer {
-                blocks: &self.blocks,
-                catalog,
-                range,
-                is_complete: wanted == overlapping
-                    && self.blocks_in(range).all(|block| block.deletions().is_empty()),
-                cursors: Vec::new(),
-                places: Vec::new(),
-            };
+            let mut placer = self.placer(catalog, range, wanted);
             for part in &catalog.summary.parts {
-                let rows = rows_of(catalog, part)?;
-                if rows.is_empty() {
-                    continue;
-                }
-                let mut cursor = Cursor::new(catalog, part, wanted);
-                for near in rows.chunk_by(|a, b| a / NEIGHBOURHOOD_ROWS == b / NEIGHBOURHOOD_ROWS) {
-                    for &number in near {
-                        let row = cursor.row(number)?;
-                        if placer.place(row, near.len() <= SPARSE_MAX)?
-                            && !visit(&row.labels, &mut placer.places)?
-                        {
-                            return Ok(());
-                        }
-                    }
+                let goes_on =
+                    read_rows(catalog, part, &rows_of(catalog, part)?, wanted, |row, is_sparse| {
+                        let is_found = placer.place(row.presence, &row.locations, is_sparse)?;
+                        Ok(!is_found || visit(&row.labels, &mut placer.places)?)
+                    })?;
+                if !goes_on {
+                    break;
                 }
             }
             Ok(())
         });
         Ok(searched?.is_some())
+    }
+
+    fn placer<'a>(&'a self, catalog: &'a Arc<Catalog>, range: TimeRange, wanted: u64) -> Placer<'a> {
+        Placer {
+            blocks: &self.blocks,
+            catalog,
+            range,
+            is_complete: wanted == self.wanted(range, &|_| true)
+                && self.blocks_in(range).all(|block| block.deletions().is_empty()),
+            cursors: Vec::new(),
+            places: Vec::new(),
+        }
     }
 
     /// Returns the catalog, if it can list labels. It cannot while it has labels that may be deleted.
@@ -236,6 +311,29 @@ fn matching_rows(catalog: &Catalog, part: &Part, matchers: &[Matcher]) -> Result
     Ok(union(lists.collect::<Result<_>>()?))
 }
 
+/// Passes each of `rows`, and whether it is sparse, to `visit` while that returns `true`. Returns whether all were passed.
+fn read_rows(
+    catalog: &Catalog,
+    part: &Part,
+    rows: &[u32],
+    wanted: u64,
+    mut visit: impl FnMut(&Row, bool) -> Result<bool>,
+) -> Result<bool> {
+    if rows.is_empty() {
+        return Ok(true);
+    }
+
+    let mut cursor = Cursor::new(catalog, part, wanted);
+    for near in rows.chunk_by(|a, b| a / NEIGHBOURHOOD_ROWS == b / NEIGHBOURHOOD_ROWS) {
+        for &number in near {
+            if !visit(cursor.row(number)?, near.len() <= SPARSE_MAX)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
 fn visit_texts_of_rows(
     catalog: &Catalog,
     part: &Part,
@@ -279,16 +377,16 @@ struct Placer<'a> {
 }
 
 impl Placer<'_> {
-    /// Replaces the places with those of `row`, and returns whether its span in one of them overlaps the range.
-    fn place(&mut self, row: &Row, is_sparse: bool) -> Result<bool> {
-        let overlaps = row.presence.overlaps(self.range);
+    /// Replaces the places with those of a row, and returns whether its span in one of them overlaps the range.
+    fn place(&mut self, presence: Presence, locations: &[Location], is_sparse: bool) -> Result<bool> {
+        let overlaps = presence.overlaps(self.range);
         if overlaps == Some(false) {
             return Ok(false);
         }
 
         self.places.clear();
         let mut is_found = self.is_complete && overlaps == Some(true);
-        for Location { block: at, number, offsets } in &row.locations {
+        for Location { block: at, number, offsets } in locations {
             let block = &self.blocks[*at];
             if *number >= block.series_count() {
                 return Err(self.catalog.malformed("a series that does not exist"));

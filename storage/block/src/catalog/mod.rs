@@ -28,7 +28,7 @@ mod sectors;
 mod tests;
 
 pub use build::{Build, Source};
-pub use group::{Group, Place};
+pub use group::{Group, Matches, Place};
 pub use presence::Presence;
 pub(crate) use sectors::{SECTOR, Sectors};
 

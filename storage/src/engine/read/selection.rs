@@ -1,10 +1,10 @@
 //! Finds the series that match a selector in heads, catalogs and blocks.
 //!
-//! Dashboards and rules repeat the same selectors and blocks are immutable, so the matching series of a block without a
-//! catalog are cached with their ids and labels. Heads and catalogs are searched on every call.
+//! Dashboards and rules repeat the same selectors, and blocks and catalogs are immutable, so their matching series are
+//! cached with their ids and labels. Heads are searched on every call, and so are catalogs with many matches.
 
 use super::lru::Cached;
-use crate::block::catalog::{Group, Place};
+use crate::block::catalog::{Catalog, Group, Matches, Place};
 use crate::head::Head;
 use crate::{Result, block, postings};
 use foldhash::HashMap;
@@ -46,10 +46,7 @@ impl<'a> Search<'a> {
     ) -> Result<()> {
         let mut places = Vec::new();
         for group in groups {
-            let is_done = group.select(self.matchers, range, is_wanted, &mut |labels, places| {
-                visit(self.key.id(labels), &|| Labels::from_canonical(labels), places).map(|()| true)
-            })?;
-            if is_done {
+            if self.in_catalog(group, range, is_wanted, &mut visit)? {
                 continue;
             }
 
@@ -64,10 +61,45 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
+    /// Like [`Search::in_blocks`], for one group. Returns `false` if it has no usable catalog.
+    fn in_catalog(
+        &mut self,
+        group: &Group,
+        range: TimeRange,
+        is_wanted: &dyn Fn(&block::Reader) -> bool,
+        visit: &mut impl FnMut(SeriesId, &dyn Fn() -> Labels, &mut Vec<Place>) -> Result<()>,
+    ) -> Result<bool> {
+        let Some(catalog) = group.catalog() else { return Ok(false) };
+        let wanted = group.wanted(range, is_wanted);
+        if wanted == 0 {
+            return Ok(true);
+        }
+
+        let cache = &mut *self.cache;
+        let key = (catalog.number(), wanted);
+        if !cache.is_too_large && !cache.catalogs.contains_key(&key) {
+            let matches =
+                group.matches(self.matchers, wanted, &mut |labels| cache.intern(self.key, labels))?;
+            cache.matches_bytes += matches.as_ref().map_or(0, Matches::memory);
+            cache.catalogs.insert(key, CachedCatalog { catalog: Arc::downgrade(catalog), matches });
+            cache.has_grown = true;
+        }
+
+        match cache.catalogs.get(&key).and_then(|known| known.matches.as_ref()) {
+            Some(matches) => group.select_matches(matches, range, wanted, &mut |at, places| {
+                let (id, labels) = &cache.series[at as usize];
+                visit(*id, &|| labels.clone(), places)
+            }),
+            None => group.select(self.matchers, range, is_wanted, &mut |labels, places| {
+                visit(self.key.id(labels), &|| Labels::from_canonical(labels), places).map(|()| true)
+            }),
+        }
+    }
+
     /// Empties the cache entry if its series take more than `bytes_max`. A block may have far more matching series than
     /// a query selects in its time range, so the query's own limits do not bound the entry.
     pub fn limit(&mut self, bytes_max: u64) {
-        if self.cache.series_bytes as u64 > bytes_max {
+        if (self.cache.series_bytes + self.cache.matches_bytes) as u64 > bytes_max {
             *self.cache = CachedSeries { is_too_large: true, ..CachedSeries::default() };
         }
     }
@@ -88,6 +120,12 @@ struct CachedBlock {
     spans: Option<Box<[TimeRange]>>,
 }
 
+struct CachedCatalog {
+    catalog: Weak<Catalog>,
+    /// Its numbers are indexes into [`CachedSeries::series`]. `None` if too many rows match.
+    matches: Option<Matches>,
+}
+
 /// The cache entry of one selector.
 #[derive(Default)]
 pub(in crate::engine) struct CachedSeries {
@@ -96,6 +134,10 @@ pub(in crate::engine) struct CachedSeries {
     by_id: Table,
     /// Keyed by block reader number.
     blocks: HashMap<u64, CachedBlock>,
+    /// Keyed by catalog number, and by the bits of the wanted blocks.
+    catalogs: HashMap<(u64, u64), CachedCatalog>,
+    /// Memory of the matches in `catalogs`.
+    matches_bytes: usize,
     has_grown: bool,
     /// Memory of `series` and their labels.
     series_bytes: usize,
@@ -149,17 +191,21 @@ impl CachedSeries {
         for number in numbers {
             bytes.clear();
             cursor.bytes(number, &mut bytes)?;
-            let id = key.id(&bytes);
-            let at = self.by_id.find(id, |at| self.series[at].0).unwrap_or_else(|| {
-                let at = self.series.len() as u32;
-                self.by_id.insert(id, at, |at| self.series[at].0);
-                self.series_bytes += bytes.len() + 64;
-                self.series.push((id, Labels::from_canonical(&bytes)));
-                at
-            });
-            places.push(Match { number, at });
+            places.push(Match { number, at: self.intern(key, &bytes) });
         }
         Ok(places.into())
+    }
+
+    /// Returns the index in `series` of these canonical labels, which are added if necessary.
+    fn intern(&mut self, key: SeriesKey, labels: &[u8]) -> u32 {
+        let id = key.id(labels);
+        self.by_id.find(id, |at| self.series[at].0).unwrap_or_else(|| {
+            let at = self.series.len() as u32;
+            self.by_id.insert(id, at, |at| self.series[at].0);
+            self.series_bytes += labels.len() + 64;
+            self.series.push((id, Labels::from_canonical(labels)));
+            at
+        })
     }
 }
 
@@ -179,6 +225,15 @@ impl Cached for CachedSeries {
             bytes += 2 * size_of::<(u64, CachedBlock)>() + size_of_val(&*known.places) + spans;
             known.places.iter().for_each(|place| is_used[place.at as usize] = true);
         }
+
+        self.catalogs.retain(|_, known| known.catalog.strong_count() > 0);
+        self.matches_bytes = 0;
+        for matches in self.catalogs.values().filter_map(|known| known.matches.as_ref()) {
+            self.matches_bytes += matches.memory();
+            matches.series().for_each(|at| is_used[at as usize] = true);
+        }
+        bytes += self.matches_bytes + self.catalogs.len() * 2 * size_of::<((u64, u64), CachedCatalog)>();
+
         // Reset the entry when most of its series belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
             *self = CachedSeries::default();
