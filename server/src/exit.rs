@@ -38,7 +38,7 @@ fn known(error: &(dyn std::error::Error + 'static)) -> Option<Reason> {
             // exit code for another node's data.
             storage::Error::Refused { .. } => Reason::Other,
             storage::Error::Disk(error) => Reason::of_disk(error),
-            storage::Error::Limit { .. } => Reason::Other,
+            storage::Error::Limit { .. } | storage::Error::Cold { .. } => Reason::Other,
         });
     }
     if let Some(error) = error.downcast_ref::<disk::Error>() {

@@ -25,6 +25,8 @@ pub(crate) const RETENTION_FILE: &str = "retention";
 pub(crate) const SCRUB_FILE: &str = "scrub";
 /// The days whose summaries are up to date.
 pub(crate) const SUMMARIZED_FILE: &str = "summarized";
+/// The cache of the pages of cold objects.
+pub(crate) const COLD_CACHE_FILE: &str = "cold-cache";
 /// The log of exemplars.
 pub(crate) const EXEMPLARS_FOLDER: &str = "exemplars";
 /// The blocks that were taken out of use.

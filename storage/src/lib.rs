@@ -28,7 +28,7 @@ pub use ::block::{self, Error, Result, codec};
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Explosion, Growth, KeptSnapshot, Loss, Lowered,
     LoweredLimits, Maintained, NamespaceOptions, NamespaceRefusal, Options, PastDeletions, Progress, Removal,
-    ScrubProgress, SeriesLimit, Snapshot, Stats, Usage, describe_snapshots, pace,
+    ScrubProgress, SeriesLimit, Snapshot, Stats, Stub, Usage, describe_snapshots, pace,
 };
 pub use identity::Identity;
 

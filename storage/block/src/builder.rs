@@ -75,8 +75,8 @@ struct Symbol {
 
 /// A complete block under a temporary name. The file is deleted on drop.
 pub struct Staged<'a> {
-    file: Synced<'a>,
-    meta: Meta,
+    pub(super) file: Synced<'a>,
+    pub(super) meta: Meta,
 }
 
 impl Staged<'_> {
@@ -334,6 +334,7 @@ impl<'a> Builder<'a> {
             digest: Some(self.windows.total()),
             window_ms: self.window_ms,
             windows: (windows.len() / windows::ENTRY) as u64,
+            remote: None,
             checksums: crc32fast::hash(&tail),
         };
         tail.extend(footer.encode());

@@ -1,5 +1,6 @@
 //! Storage engine errors, grouped by how a caller can react.
 
+use crate::cold::{Fault, Object};
 use std::path::PathBuf;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -16,6 +17,9 @@ pub enum Error {
         /// Description of the defect.
         what: String,
     },
+    /// The values of a stub cannot be read. No local file is damaged.
+    #[error("cannot read the cold object {object}: {fault}")]
+    Cold { object: Object, fault: Fault },
     /// The data directory cannot be used safely.
     #[error("data directory {}: {why}", dir.display())]
     Refused {
@@ -43,6 +47,9 @@ impl From<Error> for model::Error {
     fn from(error: Error) -> model::Error {
         match error {
             Error::Corrupt { path, offset, what } => model::Error::Corrupt { path, offset, what },
+            Error::Cold { object, fault } => {
+                model::Error::Io { op: "read", path: object.to_string().into(), message: fault.to_string() }
+            }
             refused @ Error::Refused { .. } => model::Error::ReadOnly { reason: refused.to_string() },
             Error::Limit { what, key, max, got } => model::Error::Limit { what, key, max, got },
             Error::Disk(disk::Error::Io { op, path, source }) => {

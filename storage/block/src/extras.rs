@@ -128,6 +128,15 @@ impl<'a> Extras<'a> {
         Some(TimeRange::new(self.histograms.first()?.first, self.histograms.last()?.last))
     }
 
+    /// Returns the timestamps of all histograms.
+    pub fn histogram_times(&self) -> Option<Vec<i64>> {
+        let mut all = Vec::new();
+        for chunk in &self.histograms {
+            times::decode(chunk.rest, chunk.first, chunk.count, &mut all)?;
+        }
+        all.is_sorted_by(|a, b| a < b).then_some(all)
+    }
+
     /// Returns the first timestamp and the estimated decoded size of each histogram chunk that overlaps `range`.
     pub fn histogram_sizes(&self, range: TimeRange) -> impl Iterator<Item = (i64, usize)> {
         let chunks = self.histograms.iter().filter(move |c| range.overlaps(&TimeRange::new(c.first, c.last)));

@@ -4,6 +4,7 @@
 //! sector would raise a signal, and the number of mappings per process is limited. Pages are read into private buffers,
 //! and verified and used there. Only recently used files stay open.
 
+use super::cold::Bucket;
 use bytes::Bytes;
 use disk::{File, OpenMode, Vfs};
 use memmap2::MmapMut;
@@ -46,6 +47,7 @@ pub struct Files {
     /// Open files by block number.
     open: Cache<u64, Arc<dyn File>>,
     numbers: AtomicU64,
+    pub(super) bucket: Bucket,
 }
 
 impl Files {
@@ -80,7 +82,8 @@ impl Files {
         );
 
         let reservation = Mutex::new(ledger.charge(Share::Caches, 0));
-        Arc::new(Files { vfs, checked, ledger, reservation, open, numbers: AtomicU64::new(1) })
+        let numbers = AtomicU64::new(1);
+        Arc::new(Files { vfs, checked, ledger, reservation, open, numbers, bucket: Bucket::default() })
     }
 
     pub(super) fn vfs(&self) -> &dyn Vfs {

@@ -1,5 +1,6 @@
 //! Sections, pages and the footer.
 
+use super::cold::{OBJECT_START, Remote};
 use super::{Header, Meta, windows};
 use disk::{OpenMode, Vfs};
 use model::{Digest, Shard, TimeRange};
@@ -7,7 +8,13 @@ use std::ops::Range;
 use std::path::Path;
 
 /// Format version of newly written blocks. Older versions remain readable.
-pub const FORMAT_VERSION: u32 = 4;
+pub(super) const FORMAT_VERSION: u32 = 4;
+
+/// Format version of [stubs](super::cold).
+pub(super) const STUB_VERSION: u32 = 5;
+
+/// Highest format version that this program reads.
+pub const VERSION_MAX: u32 = STUB_VERSION;
 
 /// Magic bytes at the start and the end of the file.
 pub(super) const MAGIC: [u8; 8] = *b"SARSENBK";
@@ -27,7 +34,7 @@ pub fn later_version(vfs: &dyn Vfs, path: &Path) -> Option<u32> {
         file.read_exact_at(&mut bytes, at).ok()?.then_some(u32::from_le_bytes(bytes))
     };
     let mut magic = [0; MAGIC.len()];
-    let head = version_at(MAGIC.len() as u64).filter(|version| *version > FORMAT_VERSION)?;
+    let head = version_at(MAGIC.len() as u64).filter(|version| *version > VERSION_MAX)?;
     let footer = version_at(file.len().ok()?.checked_sub(AFTER_VERSION as u64 + 4)?)?;
     (file.read_exact_at(&mut magic, 0).ok()? && magic == MAGIC && head == footer).then_some(head)
 }
@@ -74,6 +81,7 @@ impl Section {
 /// ```text
 /// ends: 9 x u64 | id: u128 | range: 2 x i64 | span: 2 x i64 | series, samples, histograms, chunks, columns: 5 x u64
 /// | digest: u128, from version 2 on | length of a window, number of windows: 2 x u64, from version 3 on
+/// | the object, in version 5
 /// | shard: u16 | level: u8 | zero: u8 | version: u32
 /// | checksum of the checksums: u32 | checksum of the footer: u32 | magic
 /// ```
@@ -95,11 +103,14 @@ pub(crate) struct Footer {
     pub window_ms: i64,
     /// Number of windows with samples. Zero before version 3.
     pub windows: u64,
+    /// `Some` for a stub.
+    pub remote: Option<Remote>,
     /// Checksum of the page checksums and window digests.
     pub checksums: u32,
 }
 
 pub(super) const FOOTER_LEN: usize = footer_len(FORMAT_VERSION);
+pub(super) const FOOTER_LEN_MAX: usize = footer_len(VERSION_MAX);
 
 /// Returns the footer length in bytes. An unknown version gets the newest length, and is then rejected by the checksum
 /// or version check.
@@ -114,7 +125,8 @@ const fn footer_len(version: u32) -> usize {
         + match version {
             1 => 0,
             2 => 16,
-            _ => 32,
+            3 | 4 => 32,
+            _ => 32 + Remote::LEN,
         }
 }
 
@@ -143,6 +155,9 @@ impl Footer {
             out.extend(self.window_ms.to_le_bytes());
             out.extend(self.windows.to_le_bytes());
         }
+        if let Some(remote) = &self.remote {
+            remote.encode(&mut out);
+        }
         out.extend(self.header.shard.0.to_le_bytes());
         out.extend([self.header.level, 0]);
         out.extend(self.version.to_le_bytes());
@@ -166,12 +181,13 @@ impl Footer {
         let fail = |what: String| Err((at as u64, what));
         let mut fields = Fields(bytes);
         let ends = std::array::from_fn(|_| fields.u64());
-        let id = u128::from(fields.u64()) | u128::from(fields.u64()) << 64;
+        let id = fields.u128();
         let [range, span] = std::array::from_fn(|_| TimeRange::new(fields.u64() as i64, fields.u64() as i64));
         let [series, samples, histograms, chunks, columns] = std::array::from_fn(|_| fields.u64());
         let version = version.unwrap_or(0);
-        let digest = (version > 1).then(|| Digest(u128::from(fields.u64()) | u128::from(fields.u64()) << 64));
+        let digest = (version > 1).then(|| Digest(fields.u128()));
         let (window_ms, windows) = if version > 2 { (fields.u64() as i64, fields.u64()) } else { (1, 0) };
+        let mut remote = (!(1..STUB_VERSION).contains(&version)).then(|| Remote::decode(&mut fields));
         let place = fields.u64();
         let checksums = fields.u32();
         let checksum = fields.u32();
@@ -185,10 +201,13 @@ impl Footer {
         if crc32fast::hash(covered) != checksum {
             return fail("the footer fails its checksum".into());
         }
-        if !(1..=FORMAT_VERSION).contains(&version) {
-            return fail(format!("format version {version}, this program reads up to {FORMAT_VERSION}"));
+        if !(1..=VERSION_MAX).contains(&version) {
+            return fail(format!("format version {version}, this program reads up to {VERSION_MAX}"));
         }
         let header = Header { shard: Shard(place as u16), level: (place >> 16) as u8, range, id };
+        if let Some(remote) = &mut remote {
+            remote.cold.object.shard = header.shard;
+        }
         let footer = Footer {
             version,
             ends,
@@ -202,6 +221,7 @@ impl Footer {
             digest,
             window_ms,
             windows,
+            remote,
             checksums,
         };
         let ascending = ends.iter().try_fold(HEAD_LEN as u64, |from, &end| (from <= end).then_some(end));
@@ -217,6 +237,13 @@ impl Footer {
         }
         if u32::try_from(series).is_err() {
             return fail(format!("invalid series count {series}"));
+        }
+        if footer
+            .remote
+            .as_ref()
+            .is_some_and(|remote| !remote.is_valid(footer.section(Section::Values).len()))
+        {
+            return fail("invalid description of the object".into());
         }
         Ok(footer)
     }
@@ -237,6 +264,14 @@ impl Footer {
         if number == 0 { HEAD_LEN..end(0) } else { end(number - 1)..end(number) }
     }
 
+    /// Returns the place of the samples of the section `values` or `extras`, which for a stub is in its object.
+    #[inline]
+    pub fn sample_section(&self, section: Section) -> Range<usize> {
+        let Some(remote) = &self.remote else { return self.section(section) };
+        let place = remote.section(section);
+        OBJECT_START + place.start..OBJECT_START + place.end
+    }
+
     /// Returns the offset at which the sections end and the page checksums start.
     pub fn body_len(&self) -> usize {
         self.section(Section::Postings).end
@@ -255,17 +290,24 @@ impl Footer {
             histograms: self.histograms,
             chunks: self.chunks,
             columns: self.columns,
-            digest: self.digest,
+            digest: self
+                .digest
+                .filter(|_| self.remote.as_ref().is_none_or(|remote| remote.deleted.is_none())),
+            cold: self.remote.as_ref().map(|remote| remote.cold),
             bytes: bytes as u64,
         }
     }
 }
 
 /// Reads little-endian fields from a buffer whose length was already checked.
-struct Fields<'a>(&'a [u8]);
+pub(super) struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    fn u64(&mut self) -> u64 {
+    pub fn u128(&mut self) -> u128 {
+        u128::from(self.u64()) | u128::from(self.u64()) << 64
+    }
+
+    pub fn u64(&mut self) -> u64 {
         let (head, rest) = self.0.split_first_chunk::<8>().unwrap_or((&[0; 8], &[]));
         self.0 = rest;
         u64::from_le_bytes(*head)

@@ -19,11 +19,13 @@
 //! * Series are sorted by [`order`] and numbered by position. Ids are not stored, because they are hashes of labels.
 //! * Every byte is covered by a checksum. Page checksums include the block id and offset, so a misplaced page is
 //!   detected like a flipped bit. A page is verified after it is read into memory, and only that copy is used.
-//! * A block depends on no other file, so it can be copied unchanged to another node of the cluster.
+//! * A block depends on no other local file, so it can be copied unchanged to another node of the cluster. Only a
+//!   [stub](cold) depends on an object.
 
 mod builder;
 pub mod catalog;
 pub mod codec;
+pub mod cold;
 mod column;
 mod cursor;
 mod error;
@@ -56,7 +58,7 @@ pub use cursor::LabelCursor;
 pub use error::{Error, Result};
 pub use failures::{Problem, failed_reads};
 pub use files::Files;
-pub use format::{FORMAT_VERSION, Section, later_version};
+pub use format::{Section, VERSION_MAX, later_version};
 pub use ids::fingerprint;
 pub use part::Part;
 pub use reader::{Reader, Stats};
@@ -132,13 +134,20 @@ pub struct Meta {
     pub chunks: u64,
     /// Number of distinct timestamp columns.
     pub columns: u64,
-    /// Digest of all samples. `None` for a version 1 file.
+    /// Digest of all samples. `None` for a version 1 file, and for a stub with deleted samples.
     pub digest: Option<Digest>,
+    /// `Some` for a stub.
+    pub cold: Option<cold::Cold>,
     /// File size in bytes.
     pub bytes: u64,
 }
 
 impl Meta {
+    /// Returns the size of the file that has the values, which for a stub is its object.
+    pub fn data_bytes(&self) -> u64 {
+        self.cold.map_or(self.bytes, |cold| cold.object.bytes)
+    }
+
     pub fn file_name(&self) -> std::borrow::Cow<'_, str> {
         self.path.file_name().unwrap_or_default().to_string_lossy()
     }

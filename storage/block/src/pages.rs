@@ -13,8 +13,9 @@
 //!   as corruption.
 
 use super::Reader;
+use super::cold::OBJECT_START;
 use super::files::{Files, filled};
-use super::format::{FOOTER_LEN, Footer, PAGE, Section, is_page_intact};
+use super::format::{FOOTER_LEN_MAX, Footer, PAGE, Section, is_page_intact};
 use super::samples::{Access, LoadedPages};
 use crate::{Error, Result};
 use bytes::Bytes;
@@ -49,7 +50,7 @@ impl Tail {
             }
         };
         let len = file.len()? as usize;
-        let end = len.min(FOOTER_LEN);
+        let end = len.min(FOOTER_LEN_MAX);
         let footer = Footer::decode_end(&read(len - end, end)?, len).map_err(corrupt)?;
         let body = footer.body_len();
         let checksums = read(body, len - footer.len() - body)?;
@@ -71,7 +72,28 @@ impl Reader {
         section: Section,
         part: Range<usize>,
     ) -> Result<&'a [u8]> {
-        let all = self.footer().section(section);
+        self.part_within(loaded, section, self.footer().section(section), part)
+    }
+
+    /// Like [`Reader::part`], for the samples in the section `values` or `extras`. A stub reads them from its object.
+    #[inline]
+    pub(super) fn sample_part<'a>(
+        &self,
+        loaded: &'a mut LoadedPages,
+        section: Section,
+        part: Range<usize>,
+    ) -> Result<&'a [u8]> {
+        self.part_within(loaded, section, self.footer().sample_section(section), part)
+    }
+
+    #[inline]
+    fn part_within<'a>(
+        &self,
+        loaded: &'a mut LoadedPages,
+        section: Section,
+        all: Range<usize>,
+        part: Range<usize>,
+    ) -> Result<&'a [u8]> {
         if part.start > part.end || part.end > all.len() {
             return Err(self.malformed(section, part.start, "an offset outside the section"));
         }
@@ -80,7 +102,7 @@ impl Reader {
             if wanted.is_empty() {
                 return Ok(&[]);
             }
-            (loaded.at, loaded.bytes) = self.load(section, &wanted, &loaded.access)?;
+            (loaded.at, loaded.bytes) = self.load(section, &wanted, loaded)?;
         }
         Ok(loaded.bytes.get(wanted.start - loaded.at..wanted.end - loaded.at).unwrap_or(&[]))
     }
@@ -93,7 +115,12 @@ impl Reader {
 
     /// Loads and verifies bytes that contain the file range `wanted`, and returns them with their offset.
     #[cold]
-    fn load(&self, section: Section, wanted: &Range<usize>, access: &Access) -> Result<(usize, Bytes)> {
+    fn load(&self, section: Section, wanted: &Range<usize>, before: &LoadedPages) -> Result<(usize, Bytes)> {
+        if wanted.start >= OBJECT_START {
+            return self.load_object(wanted, before);
+        }
+
+        let access = &before.access;
         let body = self.footer().body_len();
         let pages = |range: &Range<usize>| {
             range.start - range.start % PAGE..range.end.next_multiple_of(PAGE).min(body)

@@ -307,8 +307,12 @@ impl Reader {
     }
 
     pub(super) fn column(&self, loaded: &mut LoadedPages, at: usize) -> Result<Column> {
+        self.column_in(loaded, Section::Times, at)
+    }
+
+    pub(super) fn column_in(&self, loaded: &mut LoadedPages, section: Section, at: usize) -> Result<Column> {
         let base = self.meta.range.min.0;
-        self.parse(loaded, Section::Times, at, "a column of timestamps", |bytes| Column::decode(bytes, base))
+        self.parse(loaded, section, at, "a column of timestamps", |bytes| Column::decode(bytes, base))
     }
 
     pub(super) fn extras<'a>(
@@ -317,7 +321,7 @@ impl Reader {
         place: Range<usize>,
         float_chunks: usize,
     ) -> Result<Extras<'a>> {
-        let bytes = self.part(loaded, Section::Extras, place.clone())?;
+        let bytes = self.sample_part(loaded, Section::Extras, place.clone())?;
         Extras::decode(bytes, float_chunks, self.meta.range.min.0)
             .ok_or_else(|| self.malformed(Section::Extras, place.start, "extras"))
     }

@@ -163,7 +163,7 @@ impl SampleCursor {
 
     /// Moves to a series, and returns its offsets.
     #[inline]
-    fn seek(&mut self, block: &Reader, series: Located<'_>) -> Result<Offsets> {
+    pub(super) fn seek(&mut self, block: &Reader, series: Located<'_>) -> Result<Offsets> {
         if self.block != block.number() {
             *self = SampleCursor { block: block.number(), ..SampleCursor::default() };
         }
@@ -280,9 +280,18 @@ impl SampleCursor {
         }
     }
 
-    /// Returns the range from the first to the last sample of a series.
+    /// Returns the range from the first to the last sample of a series. Needs no request.
+    ///
+    /// Deleted samples count until the block is rewritten. A stub may keep them for good, so it leaves them out.
     pub fn span<'a>(&mut self, block: &Reader, series: impl Into<Located<'a>>) -> Result<TimeRange> {
-        let places = self.seek(block, series.into())?;
+        let series = series.into();
+        let places = self.seek(block, series)?;
+        let deleted = block.stored_tombstones(series.number)?;
+        if !deleted.is_empty()
+            && let Some(span) = block.visible_span(&places, &deleted)?
+        {
+            return Ok(span);
+        }
         self.span_at(block, &places)
     }
 
@@ -291,6 +300,10 @@ impl SampleCursor {
         let column = places.column.map(|at| block.column(&mut self.times, at)).transpose()?;
         let chunk_count = column.as_ref().map_or(0, |column| column.chunks.len());
         let extras = match &places.extras {
+            Some(_) if block.meta().cold.is_some() => match block.histogram_column(places)? {
+                Some(at) => block.column_in(&mut self.extras, Section::Extras, at)?.span(),
+                None => None,
+            },
             Some(place) => block.extras(&mut self.extras, place.clone(), chunk_count)?.span(),
             None => None,
         };
@@ -325,7 +338,7 @@ impl Floats<'_> {
         let count = column.chunks.len();
         // Read the chunk lengths (at most three bytes each), then only the chunks that overlap the range.
         let lengths = values_at.start..values_at.end.min(values_at.start + 3 * (count - 1));
-        let mut input = Input(block.part(values, Section::Values, lengths.clone())?);
+        let mut input = Input(block.sample_part(values, Section::Values, lengths.clone())?);
         let (mut ends, mut end) = (Vec::new(), 0);
         for _ in 1..count {
             end += input.count(values_at.len()).ok_or_else(bad_values)?;
@@ -339,7 +352,7 @@ impl Floats<'_> {
         };
         let wanted = column.overlapping(range);
         let part = start_of(wanted.start)..start_of(wanted.end);
-        let values = block.part(values, Section::Values, first + part.start..first + part.end)?;
+        let values = block.sample_part(values, Section::Values, first + part.start..first + part.end)?;
         for (number, chunk) in column.chunks.iter().enumerate().take(wanted.end).skip(wanted.start) {
             let bytes = values
                 .get(start_of(number) - part.start..start_of(number + 1) - part.start)

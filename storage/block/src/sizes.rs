@@ -11,7 +11,8 @@ const SAMPLED_MAX: usize = 32;
 impl Reader {
     /// Estimates the bytes of the ascending `series`: their values, and an equal share each of the rest of the file.
     pub fn bytes_of(&self, series: &[u32]) -> Result<u64> {
-        let (all, count) = (self.meta().bytes, series.len() as u64);
+        let all = self.meta().data_bytes();
+        let count = series.len() as u64;
         if count == 0 || count == u64::from(self.series_count()) {
             return Ok(if count == 0 { 0 } else { all });
         }
@@ -21,8 +22,8 @@ impl Reader {
             own += (offsets.values.len() + offsets.extras.as_ref().map_or(0, ExactSizeIterator::len)) as u64;
             sampled += 1;
         }
-        let values =
-            [Section::Values, Section::Extras].map(|section| self.footer().section(section).len() as u64);
+        let values = [Section::Values, Section::Extras]
+            .map(|section| self.footer().sample_section(section).len() as u64);
         let shared = all.saturating_sub(values.iter().sum());
         Ok(own * count / sampled + shared * count / u64::from(self.series_count()))
     }

@@ -1,10 +1,13 @@
 //! Tombstones of a block. Deleted samples stay in the file until the block is rewritten, and reads filter them out.
+//!
+//! The tombstones of recent deletions are *pending*, and only in memory. A stub also *stores* tombstones in its file.
 
 use super::reader::Reader;
 use super::samples::SampleCursor;
 use crate::Result;
 use crate::postings::resolve;
 use model::{Deletion, Samples, TimeRange};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -38,12 +41,18 @@ impl Reader {
         &self.hidden.deletions
     }
 
-    /// Returns whether a deletion overlaps the block's time span and matches any of its series.
-    pub fn hides_any(&self) -> Result<bool> {
-        Ok(!self.hidden()?.is_empty())
+    /// Returns whether the block has pending deletions or stored tombstones, without reading the file.
+    #[inline]
+    pub fn may_have_deleted(&self) -> bool {
+        !self.hidden.deletions.is_empty() || self.stored_deletions().is_some()
     }
 
-    fn hidden(&self) -> Result<&BTreeMap<u32, Vec<TimeRange>>> {
+    /// Returns whether a pending deletion overlaps the block's time span and adds a tombstone to any of its series.
+    pub fn hides_any(&self) -> Result<bool> {
+        Ok(!self.pending_tombstones()?.is_empty())
+    }
+
+    pub(super) fn pending_tombstones(&self) -> Result<&BTreeMap<u32, Vec<TimeRange>>> {
         if let Some(known) = self.hidden.series.get() {
             return Ok(known);
         }
@@ -57,14 +66,32 @@ impl Reader {
                 }
             }
         }
+
+        // An expiry recurs, and would otherwise cause a rewrite of the stub each time.
+        let mut known = Vec::new();
+        for (series, ranges) in found.iter().filter(|_| self.stored_deletions().is_some()) {
+            let stored = self.stored_tombstones(*series)?;
+            let is_stored = |range: &TimeRange| {
+                stored.iter().any(|one| one.hull(range.intersection(self.meta.span)) == *one)
+            };
+            if ranges.iter().all(is_stored) {
+                known.push(*series);
+            }
+        }
+        found.retain(|series, _| known.binary_search(series).is_err());
         Ok(self.hidden.series.get_or_init(|| found))
     }
 
     /// Returns the deleted time ranges of a series.
-    pub(super) fn hidden_ranges(&self, series: u32) -> Result<&[TimeRange]> {
-        match self.hidden.deletions.is_empty() {
-            true => Ok(&[]),
-            false => Ok(self.hidden()?.get(&series).map_or(&[], Vec::as_slice)),
+    #[inline]
+    pub(super) fn hidden_ranges(&self, series: u32) -> Result<Cow<'_, [TimeRange]>> {
+        let pending = match self.hidden.deletions.is_empty() {
+            true => &[],
+            false => self.pending_tombstones()?.get(&series).map_or(&[][..], Vec::as_slice),
+        };
+        match self.stored_deletions() {
+            None => Ok(Cow::Borrowed(pending)),
+            Some(_) => Ok(Cow::Owned([&self.stored_tombstones(series)?, pending].concat())),
         }
     }
 
@@ -72,6 +99,12 @@ impl Reader {
     pub(super) fn may_hide(&self, range: TimeRange) -> bool {
         let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
         !is_known && self.hidden.deletions.iter().any(|deletion| deletion.overlaps(&range))
+            || self.stored_deletions().is_some_and(|deleted| deleted.overlaps(&range))
+    }
+
+    /// Returns whether any series has a pending or a stored tombstone.
+    pub(super) fn hides_samples(&self) -> Result<bool> {
+        Ok(self.stored_deletions().is_some() || !self.hidden.deletions.is_empty() && self.hides_any()?)
     }
 
     /// Returns whether a series has samples that are not deleted.
@@ -87,14 +120,18 @@ impl Reader {
 
     /// Removes the series whose samples are all deleted from `series`.
     pub fn retain_visible(&self, series: &mut Vec<u32>) -> Result<()> {
-        if self.hidden.deletions.is_empty() || self.hidden()?.is_empty() {
+        if !self.hides_samples()? {
             return Ok(());
         }
         let (mut reading, mut visible) = (SampleCursor::default(), Vec::with_capacity(series.len()));
         let mut left = Samples::default();
         for &number in series.iter() {
             let hidden = self.hidden_ranges(number)?;
-            let is_gone = !hidden.is_empty() && {
+            let is_gone = if hidden.is_empty() {
+                false
+            } else if self.meta.cold.is_some() {
+                self.visible_span(&reading.seek(self, number.into())?, &hidden)?.is_none()
+            } else {
                 let span = reading.span(self, number)?;
                 let is_covered = hidden.iter().any(|range| range.min <= span.min && span.max <= range.max);
                 if !is_covered && hidden.len() > 1 {

@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 impl Reader {
     /// Reads and verifies the whole file, failing at the first defect. `key` is the cluster's series id key, which is
-    /// needed to check the digest.
+    /// needed to check the digest. Of a stub, only the checksums are verified, and its object is not read.
     pub fn verify(&self, key: SeriesKey) -> Result<()> {
         self.verify_bytes()?;
-        self.verify_contents(key)
+        if self.meta().cold.is_some() { Ok(()) } else { self.verify_contents(key) }
     }
 
     /// Reads the whole file and verifies all checksums.

@@ -8,6 +8,7 @@ mod background;
 mod blocks;
 mod catalogs;
 mod cleaning;
+mod cold;
 mod compact;
 mod contents;
 mod crash;

@@ -192,6 +192,14 @@ pub fn plain(samples: &Samples) -> Plain {
 
 /// Returns the samples in `range` of all matching series, by labels.
 pub fn read(engine: &Engine, matchers: &[Matcher], range: TimeRange) -> BTreeMap<Labels, Plain> {
+    try_read(engine, matchers, range).unwrap()
+}
+
+pub fn try_read(
+    engine: &Engine,
+    matchers: &[Matcher],
+    range: TimeRange,
+) -> Result<BTreeMap<Labels, Plain>, model::Error> {
     let selection = Selection {
         matchers: matchers.to_vec(),
         range,
@@ -199,17 +207,17 @@ pub fn read(engine: &Engine, matchers: &[Matcher], range: TimeRange) -> BTreeMap
         shards: None,
         account: Default::default(),
     };
-    let set = engine.select(&selection).unwrap();
+    let set = engine.select(&selection)?;
     let mut all = BTreeMap::new();
     let mut samples = Samples::default();
     for i in 0..set.len() {
-        set.read(i, range, &mut samples).unwrap();
+        set.read(i, range, &mut samples)?;
         assert!(samples.timestamps.is_sorted_by(|a, b| a < b));
         if !samples.is_empty() {
             assert!(all.insert(set.labels(i), plain(&samples)).is_none(), "{} twice", set.labels(i));
         }
     }
-    all
+    Ok(all)
 }
 
 pub fn read_all(engine: &Engine) -> BTreeMap<Labels, Plain> {

@@ -262,7 +262,7 @@ impl Group {
             catalog,
             range,
             is_complete: wanted == self.wanted(range, &|_| true)
-                && self.blocks_in(range).all(|block| block.deletions().is_empty()),
+                && self.blocks_in(range).all(|block| !block.may_have_deleted()),
             cursors: Vec::new(),
             places: Vec::new(),
         }
@@ -271,8 +271,7 @@ impl Group {
     /// Returns the catalog, if it can list labels. It cannot while it has labels that may be deleted.
     pub fn listing_catalog(&self) -> Option<&Arc<Catalog>> {
         // A damaged block fails only the queries that need it.
-        let may_hide =
-            |block: &Arc<Reader>| !block.deletions().is_empty() && block.hides_any().unwrap_or(true);
+        let may_hide = |block: &Arc<Reader>| block.hides_samples().unwrap_or(true);
         self.catalog.as_ref().filter(|catalog| !catalog.is_damaged() && !self.blocks.iter().any(may_hide))
     }
 

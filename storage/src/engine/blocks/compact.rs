@@ -50,17 +50,17 @@ pub(in crate::engine) enum Merge {
 }
 
 /// A cursor over one input block.
-struct Input<'a> {
+pub(in crate::engine) struct Input<'a> {
     block: &'a Arc<block::Reader>,
     labels: block::LabelCursor<'a>,
     samples: block::SampleCursor,
     /// Number of the next series to merge.
     next: u32,
-    next_labels: Option<Labels>,
+    pub next_labels: Option<Labels>,
 }
 
 impl<'a> Input<'a> {
-    fn new(block: &'a Arc<block::Reader>) -> Result<Input<'a>> {
+    pub fn new(block: &'a Arc<block::Reader>) -> Result<Input<'a>> {
         let reading = block::SampleCursor::default();
         let mut input = Input { block, labels: block.cursor(), samples: reading, next: 0, next_labels: None };
         input.load_labels()?;
@@ -73,14 +73,23 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    fn advance(&mut self) -> Result<()> {
+    /// Records the decoded size of the next series' samples in `range`.
+    pub fn measure(&mut self, range: TimeRange, into: &mut block::Slices) -> Result<()> {
+        self.samples.measure(self.block, self.next, range, into)
+    }
+
+    pub fn advance(&mut self) -> Result<()> {
         self.next += 1;
         self.load_labels()
     }
 }
 
 /// Replaces the contents of `into` with the samples in `slice` of the inputs' next series.
-fn merge_slice(inputs: &mut [&mut Input<'_>], slice: TimeRange, into: &mut Samples) -> Result<()> {
+pub(in crate::engine) fn merge_slice(
+    inputs: &mut [&mut Input<'_>],
+    slice: TimeRange,
+    into: &mut Samples,
+) -> Result<()> {
     let mut parts = vec![Samples::default(); inputs.len()];
     for (input, part) in inputs.iter_mut().zip(&mut parts) {
         input.samples.read(input.block, input.next, slice, part)?;
@@ -209,7 +218,11 @@ impl Engine {
         let in_head = state.head.spans().clone();
         drop(state);
 
-        blocks.retain(|block| block.problem().is_none() && block.meta().level != block::Header::FULL);
+        blocks.retain(|block| {
+            block.problem().is_none()
+                && block.meta().level != block::Header::FULL
+                && block.meta().cold.is_none()
+        });
         let candidate = |block: &Arc<block::Reader>| {
             let meta = block.meta();
             Candidate { range: meta.range, bytes: meta.bytes }
@@ -292,7 +305,7 @@ impl Engine {
                 inputs.iter_mut().filter(|input| input.next_labels.as_ref() == Some(&labels)).collect();
             let mut slices = block::Slices::default();
             for input in &mut holding {
-                input.samples.measure(input.block, input.next, kept, &mut slices)?;
+                input.measure(kept, &mut slices)?;
             }
             for slice in slices.split(kept) {
                 if !go_on() {

@@ -158,6 +158,12 @@ impl BlockStore {
         opened.inspect_err(|_| self.dispose(path, Disposal::Discard))
     }
 
+    /// Gives a staged block its name, and [adopts](BlockStore::adopt) it.
+    pub fn publish(&self, staged: block::Staged<'_>) -> Result<Arc<block::Reader>> {
+        let path = staged.path().to_owned();
+        self.adopt(&path, || staged.publish())
+    }
+
     /// Schedules the removal of a file that is in no shard's list.
     pub fn dispose(&self, path: &Path, disposal: Disposal) {
         self.obsolete.lock().insert(path.to_owned(), disposal.into());

@@ -64,9 +64,7 @@ impl<'a> BlockWriter<'a> {
         let last = self.builder.map(block::Builder::stage).transpose()?;
         let mut blocks = Vec::new();
         for staged in self.full.into_iter().chain(last) {
-            let path = staged.path().to_owned();
-            let opened = self.store.adopt(&path, || staged.publish());
-            let block = opened.inspect_err(|_| self.store.discard(&blocks))?;
+            let block = self.store.publish(staged).inspect_err(|_| self.store.discard(&blocks))?;
             blocks.push(block);
         }
         Ok(blocks)

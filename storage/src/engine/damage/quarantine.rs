@@ -256,6 +256,10 @@ impl Engine {
             // The file was overwritten with another block, so it says nothing about the lost one.
             return Ok(Recovery::Lacks(Vec::new()));
         }
+        if meta.cold.is_some() {
+            return self.restore_stub(shard, &block.with_deletions(deletions.into()), applied);
+        }
+
         let mut found = self.read_intact(&block, &deletions, &mut || true, |_, _, _| Ok(()))?;
         if found.digest != stored && found.digest != Digest::default() {
             let writer;
@@ -270,6 +274,27 @@ impl Engine {
             return Ok(Recovery::Complete);
         }
         Ok(Recovery::Lacks(bad_pages(&block)?))
+    }
+
+    /// Lists a copy of a quarantined stub, if all its pages are intact. `stub` has the deletions up to number `applied`.
+    fn restore_stub(
+        &self,
+        shard: &ShardStore,
+        stub: &block::Reader,
+        applied: i64,
+    ) -> Result<Recovery, model::Error> {
+        let pages = bad_pages(stub)?;
+        if !pages.is_empty() {
+            return Ok(Recovery::Lacks(pages));
+        }
+
+        let staged = stub.restage_stub(self.stub_target(shard.number))?;
+        let _no_deletion = self.deleted.hold_off();
+        self.deleted.read().admit(applied)?;
+        let add = vec![self.blocks.publish(staged)?];
+        let change = Change { add, differs: Some(stub.meta().span), ..Change::default() };
+        self.blocks.change(shard, change, Disposal::Delete, |_| ());
+        Ok(Recovery::Complete)
     }
 
     /// See [`Replica::read_page`].

@@ -43,6 +43,11 @@ impl Engine {
     ) -> Result<Salvaged> {
         plant!(SkipSalvage, return Ok(Salvaged::default()));
         let meta = block.meta();
+        if meta.cold.is_some() {
+            // Maintenance must not wait for the bucket, and a copy of the stub is far smaller than its samples.
+            return Ok(Salvaged::default());
+        }
+
         // Match deletions against each series' labels, because the index may be corrupt.
         let deletions: Vec<_> = deletions.iter().map(|deletion| (deletion, deletion.rows())).collect();
         let block = &block.with_deletions(Arc::default());

@@ -7,6 +7,8 @@
 //! Exemplars and partial imports are cleaned by the deletion itself. The other steps, except for `quarantine/`, also
 //! happen in the background. Snapshots are never changed, and a file in `quarantine/` is never removed here.
 //!
+//! A stub only gets tombstones. Its labels and the values in its object stay until it is thawed.
+//!
 //! Cleaning frees space, so it may use the disk reserve, down to [`Engine::free_floor`].
 //!
 //! Invariant: a deletion is forgotten only after every file that it may affect is durably removed.
@@ -124,6 +126,10 @@ impl Engine {
             if effort == Effort::Background && !self.dir.has_room(bytes, self.free_floor())? {
                 return Ok(Merge::Finished);
             }
+        }
+        if block.meta().cold.is_some() {
+            done.written += u64::from(self.rewrite_stub(shard, &block)?);
+            return Ok(Merge::Finished);
         }
         self.merge(shard, &[block], go_on, done)
     }

@@ -55,6 +55,8 @@ impl Engine {
 
     /// Stops accepting writes while free space is below the reserve, and resumes when there is enough again.
     pub(in crate::engine) fn check_free_space(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
+        // The reserve must be checked even if this fails.
+        let _ = self.release_cold_cache();
         if self.release_catalogs()? {
             // The reserve must be checked even if this fails. The next sweep reports the error.
             let _ = self.sweep(maintenance);

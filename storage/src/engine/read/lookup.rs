@@ -95,7 +95,7 @@ fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> 
 /// Like [`matching_series`] for a block, but excludes fully deleted series.
 fn matching_visible_series(selectors: &[Vec<Matcher>], block: &block::Reader) -> Result<Option<Vec<u32>>> {
     let asked = matching_series(selectors, block)?;
-    if block.deletions().is_empty() {
+    if !block.may_have_deleted() {
         return Ok(asked);
     }
     let mut series = asked.unwrap_or_else(|| (0..block.series_count()).collect());

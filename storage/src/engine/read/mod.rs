@@ -3,5 +3,6 @@
 
 pub(super) mod lookup;
 pub(super) mod lru;
+mod prefetch;
 pub(super) mod select;
 pub(super) mod selection;

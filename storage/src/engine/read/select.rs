@@ -1,6 +1,7 @@
 //! The read path: the engine's implementation of [`Source`].
 
 use super::lru;
+use super::prefetch::Prefetch;
 use super::selection::Search;
 use crate::block::catalog::{Group, Place};
 use crate::engine::Engine;
@@ -34,6 +35,10 @@ impl Selected {
         combine(range, self.head.as_ref(), &self.blocks, places, into)
     }
 
+    pub fn places(&self) -> &[Place] {
+        &self.blocks
+    }
+
     /// Returns a key by which series are read in the order of their files.
     pub fn place(&self) -> Option<(u64, u32)> {
         self.blocks.first().map(|place| (place.block().number(), place.series().number))
@@ -49,7 +54,7 @@ impl Selected {
     /// Returns the average size of a row in the series' blocks, or 0 if it has none.
     pub fn bytes_per_row(&self) -> f64 {
         let blocks = self.blocks.iter().map(|place| place.block().meta());
-        blocks.clone().map(|meta| meta.bytes).sum::<u64>() as f64
+        blocks.clone().map(|meta| meta.data_bytes()).sum::<u64>() as f64
             / blocks.map(|meta| meta.samples).sum::<u64>().max(1) as f64
     }
 
@@ -151,6 +156,7 @@ impl Cursors {
 /// The series that a selector matched.
 struct Set {
     series: Vec<Selected>,
+    prefetch: Prefetch,
     visible: TimeRange,
     /// For each shard that has any, the times at which summaries can stand in for the samples.
     summarized: BTreeMap<Shard, Vec<TimeRange>>,
@@ -233,6 +239,8 @@ impl SeriesSet for Set {
 
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
         let range = range.intersection(self.visible);
+        self.prefetch.before_read(&self.series, index, range, &self.account)?;
+
         let places = self.places.get_or_default();
         let (series, places) = (&self.series[index], &mut *places.borrow_mut());
         if series.decoded_bytes_max() > self.account.negligible_bytes() {
@@ -549,8 +557,20 @@ impl Source for Engine {
         let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
-        let ((places, decoded), shards) = (Default::default(), self.options.shards);
-        Ok(Box::new(Set { series, visible, summarized, shards, warnings, places, account, _memory, decoded }))
+        let prefetch =
+            if self.blocks.files.is_connected() { Prefetch::new(&series) } else { Prefetch::default() };
+        Ok(Box::new(Set {
+            series,
+            prefetch,
+            visible,
+            summarized,
+            shards: self.options.shards,
+            warnings,
+            places: ThreadLocal::new(),
+            account,
+            _memory,
+            decoded: ThreadLocal::new(),
+        }))
     }
 
     fn divide(&self, selection: &Selection) -> Option<Division> {

@@ -27,8 +27,7 @@ impl Engine {
         let newest = self.shards.iter().filter_map(|shard| shard.state.lock().newest()).max();
         let Some(stopped) = newest.max(last_use) else { return };
         let since = self.admission.current_since(stopped.min(self.clock.now().0));
-        let has_flushed =
-            |shard: &&ShardStore| shard.blocks().iter().any(|block| block.meta().span.max.0 >= since);
+        let has_flushed = |shard: &&ShardStore| shard.blocks().iter().any(|block| is_recent(block, since));
         let flushed = Vec::from_iter(self.shards.iter().filter(has_flushed));
         let room = |bytes_max: u64| bytes_max.saturating_sub(self.budget.active_bytes());
 
@@ -75,7 +74,7 @@ impl Engine {
         // Unreadable series are admitted again like new ones. Separate readers leave the damage to queries and the scrub.
         let files = block::Files::new(self.dir.vfs.clone(), 0);
         let mut metrics = Vec::new();
-        for block in blocks.iter().filter(|block| block.meta().span.max.0 >= since) {
+        for block in blocks.iter().filter(|block| is_recent(block, since)) {
             let _ = block::Reader::open(&files, &block.meta().path).and_then(|copy| {
                 let copy = Arc::new(copy.with_deletions(block.deletions().clone()));
                 find_current(&copy, since, is_replayed, &mut metrics)
@@ -102,6 +101,11 @@ impl Engine {
         self.budget.update(head, counted);
         (head.bytes() as u64) < bytes_max
     }
+}
+
+/// Returns whether a block has local samples at `since` or later. A start must not read an object.
+fn is_recent(block: &block::Reader, since: i64) -> bool {
+    block.meta().span.max.0 >= since && block.meta().cold.is_none()
 }
 
 /// Appends the series of `block` whose last sample is at `since` or later, and is neither deleted nor a stale marker.

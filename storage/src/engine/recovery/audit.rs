@@ -88,7 +88,7 @@ impl Audit {
             Err(Error::Disk(error)) if !error.is_device_error() => Err(error.into()),
             Err(error) => {
                 if let Some(found) = block::later_version(&*self.dir.vfs, &path) {
-                    return Err(disk::Error::Version { path, found, known: block::FORMAT_VERSION }.into());
+                    return Err(disk::Error::Version { path, found, known: block::VERSION_MAX }.into());
                 }
 
                 let digest = self.manifest.as_ref().and_then(|manifest| manifest.digest_of(shard, name));
