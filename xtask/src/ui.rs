@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 /// The name under which the page's tests are listed.
 pub const PACKAGE: &str = "ui";
 /// Minimum Node.js major version for the page's tools.
-const NODE_MAJOR_MIN: u32 = 20;
+const NODE_MAJOR_MIN: u32 = 26;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -33,7 +33,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 /// Installs the tools of the page's tests, and returns the path of Chromium.
 pub fn prepare_tests() -> Result<PathBuf> {
-    anyhow::ensure!(has_node(), Missing("Node.js 20 or newer, with npm"));
+    anyhow::ensure!(has_node(), Missing("Node.js 26 or newer, with npm"));
     let chromium = peers::chromium()?.context(Missing("chromium on the PATH or in CHROMIUM"))?;
     install()?;
     Ok(chromium)
