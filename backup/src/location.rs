@@ -56,7 +56,7 @@ pub(crate) fn normalize(text: &str) -> Result<String> {
     let path = match location.split_once("://") {
         Some(("s3" | "gs" | "az", rest)) => {
             let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-            Some(path).filter(|_| is_bucket(bucket) && !path.contains(['?', '#']))
+            (is_bucket(bucket) && !path.contains(['?', '#'])).then_some(path)
         }
         Some(_) => None,
         None => location.strip_prefix('/'),

@@ -217,7 +217,7 @@ impl Profile {
             Some(file) => pem("ca_file", file)?.certificates()?,
             None => rustls_native_certs::load_native_certs().certs,
         };
-        let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        let builder = ClientConfig::builder_with_provider(common::trust::provider().into())
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Trust::new(trusted)));

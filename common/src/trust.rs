@@ -7,7 +7,7 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -21,7 +21,13 @@ use std::sync::{Arc, LazyLock};
 use x509_parser::prelude::{ExtendedKeyUsage, X509Certificate, X509Version};
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| crypto::ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| provider().signature_verification_algorithms);
+
+/// Returns the cryptographic algorithms for TLS.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
+pub fn provider() -> CryptoProvider {
+    crypto::ring::default_provider()
+}
 
 /// The certificates of a CA file. Verifies servers.
 #[derive(Debug)]
@@ -164,7 +170,9 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(trust: Option<Trust>, is_mandatory: bool) -> Clients {
-        let chains = |trust: &Trust| WebPkiClientVerifier::builder(trust.issuers.clone()).build().ok();
+        let chains = |trust: &Trust| {
+            WebPkiClientVerifier::builder_with_provider(trust.issuers.clone(), provider().into()).build().ok()
+        };
         let listed = trust.iter().flat_map(|trust| &trust.listed);
         let subjects = listed.filter_map(|der| Some(parse(der).ok()?.subject().as_raw().to_vec().into()));
         Clients { is_mandatory, chains: trust.as_ref().and_then(chains), subjects: subjects.collect(), trust }

@@ -60,6 +60,9 @@ fn options() -> serde_saphyr::Options {
     let mut options = serde_saphyr::Options::default();
     // Hundreds of rules may share one anchor. The limits on the expanded size still apply.
     options.budget.iter_mut().for_each(|budget| budget.enforce_alias_anchor_ratio = false);
+    // Released versions accept `limit: "5"`, which templates produce, and a tag on a key.
+    options.coerce_quoted_scalars = true;
+    options.reject_tagged_field_names = false;
     options
 }
 
@@ -152,5 +155,29 @@ mod tests {
         assert_eq!(text(b"a: 1\n# K\xfcche\n").unwrap_err(), "line 2 is not UTF-8; save the file as UTF-8");
         let error = entries("f", "a: 1\nb:\u{a0}2\nc: 3\n").err().unwrap().to_string();
         assert!(error.contains("line 2 has a no-break space"), "{error}");
+    }
+
+    #[test]
+    fn a_quoted_number_or_boolean_is_read_as_the_type_of_its_key() {
+        #[derive(Debug, PartialEq, serde::Deserialize)]
+        struct File {
+            limit: u64,
+            enabled: bool,
+        }
+
+        let file: File = parse("f", "limit: \"5\"\nenabled: 'true'\n").unwrap();
+        assert_eq!(file, File { limit: 5, enabled: true });
+    }
+
+    #[test]
+    fn a_token_of_many_digits_keeps_its_text_and_its_released_inferred_value() {
+        for sign in ["", "-"] {
+            let token = format!("{sign}123456789012345678901234567890");
+            let file = entries("f", &format!("join_token: {token}\n")).unwrap();
+
+            let Value::Scalar { text, inferred } = &file[0].value else { panic!("{file:?}") };
+            assert_eq!(*text, token);
+            assert_eq!(*inferred, format!("{sign}123456789012345680000000000000"));
+        }
     }
 }

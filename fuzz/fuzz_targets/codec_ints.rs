@@ -9,11 +9,8 @@ libfuzzer_sys::fuzz_target!(|input: (u16, &[u8])| {
     let rest = ints::decode(bytes, &mut out);
     assert!(rest.is_none_or(|rest| rest.len() <= bytes.len()));
 
-    let values: Vec<i64> = bytes
-        .chunks_exact(8)
-        .take(CHUNK_MAX)
-        .map(|word| i64::from_le_bytes(word.try_into().unwrap()))
-        .collect();
+    let values: Vec<i64> =
+        bytes.as_chunks().0.iter().take(CHUNK_MAX).map(|word| i64::from_le_bytes(*word)).collect();
     let mut encoded = vec![];
     ints::encode(&values, &mut encoded);
     let mut decoded = vec![0; values.len()];

@@ -14,7 +14,8 @@ fn entry(len: usize, body: &[u8]) -> Vec<u8> {
 }
 
 fn index(symbols: &[u8], series: &[u8]) -> Vec<u8> {
-    let mut index = [&b"\xba\xaa\xd7\x00\x02"[..], &(symbols.len() as u32).to_be_bytes(), &checked(symbols)].concat();
+    let mut index =
+        [&b"\xba\xaa\xd7\x00\x02"[..], &(symbols.len() as u32).to_be_bytes(), &checked(symbols)].concat();
     let start = index.len();
     index.resize(start.next_multiple_of(16), 0);
     index.extend(entry(series.len(), series));

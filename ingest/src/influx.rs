@@ -302,7 +302,7 @@ impl<'a> Parser<'a> {
         let is_special = |byte| matches!(byte, b',' | b' ' | b'\n' | b'\r' | b'\\') || is_key && byte == b'=';
         let mut word = Cow::Borrowed(self.take_until(is_special));
         while self.eat(b'\\') {
-            let escaped = [b',', b' ', b'=', b'\\'].into_iter().find(|byte| self.eat(*byte));
+            let escaped = b", =\\".iter().copied().find(|byte| self.eat(*byte));
             word.to_mut().push(escaped.unwrap_or(b'\\'));
             word.to_mut().extend_from_slice(self.take_until(is_special));
         }

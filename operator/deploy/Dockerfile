@@ -7,7 +7,7 @@
 # The images hold only static binaries, run as an unprivileged user, and work with a read-only root file system.
 
 # `cargo xtask package` replaces this stage with the files that it has already built.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo xtask package --files /files

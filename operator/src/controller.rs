@@ -340,7 +340,7 @@ async fn report_unparsable(context: &Context, guarded: &Guarded, why: String) ->
         serde_json::from_value::<ClusterStatus>(status).ok()
     });
     let observed = Observed {
-        now: jiff::Timestamp::now().as_millisecond(),
+        now: k8s_openapi::jiff::Timestamp::now().as_millisecond(),
         name,
         status: known.clone().unwrap_or_default(),
         generation: guarded.meta().generation.unwrap_or(0),

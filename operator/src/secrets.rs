@@ -131,7 +131,7 @@ fn is_pair(chain: &[u8], key: &[u8]) -> bool {
     else {
         return false;
     };
-    CertifiedKey::from_der(vec![leaf], key, &rustls::crypto::ring::default_provider()).is_ok()
+    CertifiedKey::from_der(vec![leaf], key, &common::trust::provider()).is_ok()
 }
 
 #[cfg(test)]

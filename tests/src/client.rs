@@ -119,7 +119,7 @@ impl Client {
             )
         });
         let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
+            .unversioned_rustls_crypto_provider(tls_provider().into())
             .root_certs(RootCerts::new_with_certs(&certificates(trusted)))
             .client_cert(own);
         let header =
@@ -328,4 +328,10 @@ fn number(text: &str) -> Option<f64> {
         "-Inf" => Some(f64::NEG_INFINITY),
         text => text.parse().ok(),
     }
+}
+
+/// Returns the cryptographic algorithms for TLS.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
+pub fn tls_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

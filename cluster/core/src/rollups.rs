@@ -32,10 +32,8 @@ impl Times {
     }
 
     pub fn ranges(&self) -> impl Iterator<Item = TimeRange> {
-        self.bounds
-            .chunks_exact(2)
-            .map(|pair| TimeRange::new(pair[0], pair[1]))
-            .filter(|one| one.min <= one.max)
+        let (pairs, _) = self.bounds.as_chunks();
+        pairs.iter().map(|&[min, max]| TimeRange::new(min, max)).filter(|one| one.min <= one.max)
     }
 }
 

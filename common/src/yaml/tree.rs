@@ -125,6 +125,13 @@ impl<'de> Visitor<'de> for Reader<'_> {
     fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
         scalar(value)
     }
+    // Released versions infer a float from an integer of more than 64 bits.
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        scalar(value as f64)
+    }
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        scalar(value as f64)
+    }
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
         scalar(value)
     }

@@ -141,8 +141,8 @@ impl Frame {
         let [kind, rest @ ..] = &mut bytes;
         *kind = self.kind as u8;
         let fields = [self.len, self.back, self.payload_crc];
-        for (to, field) in rest.chunks_exact_mut(4).zip(fields) {
-            to.copy_from_slice(&field.to_le_bytes());
+        for (to, field) in rest.as_chunks_mut().0.iter_mut().zip(fields) {
+            *to = field.to_le_bytes();
         }
         let checksum = checksum_of_frame(&bytes, seed, offset);
         if let Some(tail) = bytes.last_chunk_mut() {

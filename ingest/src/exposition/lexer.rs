@@ -433,7 +433,7 @@ fn plain_len(bytes: &[u8]) -> usize {
     let (words, rest) = bytes.as_chunks::<8>();
     for (i, word) in words.iter().enumerate() {
         let word = u64::from_le_bytes(*word);
-        let [quote, backslash, newline] = [b'"', b'\\', b'\n'].map(|b| zero(word ^ (LOW * u64::from(b))));
+        let [quote, backslash, newline] = b"\"\\\n".map(|b| zero(word ^ (LOW * u64::from(b))));
         let found = quote | backslash | newline;
         if found != 0 {
             return 8 * i + found.trailing_zeros() as usize / 8;

@@ -103,7 +103,7 @@ pub(super) struct SeenReader<'a> {
     memory: Option<RwLockReadGuard<'a, Entries>>,
     /// Index of the entry expected next if the sender repeats its order.
     next: u32,
-    slots: SmallVec<[Option<u32>; GROUP_SERIES]>,
+    slots: SmallVec<Option<u32>, GROUP_SERIES>,
 }
 
 impl SeenReader<'_> {

@@ -125,7 +125,7 @@ impl<'a> Candidate<'a> {
 
 impl Visitor<'_> {
     fn request(&mut self, body: &[u8], mut seen: SeenReader) -> Result<(), Refusal> {
-        let (mut message, mut group) = (Cursor::new(body), SmallVec::<[Candidate; GROUP_SERIES]>::new());
+        let (mut message, mut group) = (Cursor::new(body), SmallVec::<Candidate, GROUP_SERIES>::new());
         while !message.is_done() {
             if let Some(first) = Candidate::take(&mut message, &seen) {
                 if let Some(id) = seen.expected(first.fingerprint) {

@@ -265,7 +265,7 @@ impl Joined {
     fn at(&self, index: usize, level: usize) -> Option<(&dyn SeriesSet, usize)> {
         let inner =
             self.indexes.get(index * self.levels.len() + level).map_or(index, |inner| *inner as usize);
-        Some((self.levels[level].as_deref()?, inner)).filter(|_| inner != ABSENT as usize)
+        (inner != ABSENT as usize).then_some((self.levels[level].as_deref()?, inner))
     }
 
     fn any(&self, index: usize) -> (&dyn SeriesSet, usize) {

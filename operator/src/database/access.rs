@@ -60,8 +60,14 @@ impl Session {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(Duration::from_secs(2)));
         tcp.enforce_http(false);
+
+        let tls = ClientConfig::builder_with_provider(common::trust::provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("BUG: the provider lacks a default TLS version")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+            .with_tls_config(tls)
             .https_or_http()
             .with_server_name_resolver(FixedServerNameResolver::new(host))
             .enable_http1()

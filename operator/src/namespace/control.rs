@@ -8,7 +8,7 @@ use crate::observe::Key;
 use crate::plan::condition_of;
 use crate::secondary;
 use hyper::{Method, StatusCode};
-use jiff::Timestamp;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;

@@ -216,8 +216,9 @@ mod tests {
         assert_eq!(configs_of(&pod).collect::<Vec<_>>(), [ours.name_any()]);
         let used = [identify(&ours)].into();
         let mut going = config("metrics-config-3", true);
-        Arc::make_mut(&mut going).metadata.deletion_timestamp =
-            Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
+        Arc::make_mut(&mut going).metadata.deletion_timestamp = Some(
+            k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(k8s_openapi::jiff::Timestamp::UNIX_EPOCH),
+        );
         let all = vec![
             config(&ours.name_any(), true),
             config("metrics-config-1", true),

@@ -119,7 +119,7 @@ impl Observer {
                 database.explosion = Observer::explosion(nodes, database, &pods).await;
             }
         }
-        let now = jiff::Timestamp::now().as_millisecond();
+        let now = k8s_openapi::jiff::Timestamp::now().as_millisecond();
         for (name, pod) in &mut pods {
             let (object, claim) = (&members.pods[name], claims.get(name));
             mounts::detect(&self.client, now, object, pod, claim.and_then(|it| it.volume.as_deref())).await;

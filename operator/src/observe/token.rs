@@ -45,7 +45,7 @@ fn secret_of(pod: &Pod) -> Option<&str> {
     Some(&source.secret_key_ref.as_ref()?.name)
 }
 
-fn started(pod: &Pod) -> Option<jiff::Timestamp> {
+fn started(pod: &Pod) -> Option<k8s_openapi::jiff::Timestamp> {
     let state = convert::container(pod.status.as_ref()?)?.state.as_ref()?;
     Some(state.running.as_ref()?.started_at.as_ref()?.0)
 }

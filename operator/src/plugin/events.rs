@@ -2,8 +2,8 @@
 
 use super::text::{age, table};
 use crate::plan::Ms;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
 /// Maximum number of Events shown.

@@ -6,8 +6,8 @@ use super::status::{NO_OPERATOR, Row, section};
 use super::text::{age, cell, table};
 use crate::plan::Ms;
 use crate::render::names::claim;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 use std::fmt::{self, Display, Formatter};
 

@@ -40,12 +40,12 @@ fn round(lane: u64, input: u64) -> u64 {
 /// XXH64 with seed 0.
 fn xxh64(bytes: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0u64, |value, b| value << 8 | u64::from(*b));
-    let (stripes, rest) = bytes.split_at(bytes.len() / 32 * 32);
+    let (stripes, rest) = bytes.as_chunks::<32>();
     let mut hash = P5;
     if !stripes.is_empty() {
         let mut lanes = [P1.wrapping_add(P2), P2, 0, 0u64.wrapping_sub(P1)];
-        for stripe in stripes.chunks_exact(32) {
-            for (lane, input) in lanes.iter_mut().zip(stripe.chunks_exact(8)) {
+        for stripe in stripes {
+            for (lane, input) in lanes.iter_mut().zip(stripe.as_chunks::<8>().0) {
                 *lane = round(*lane, word(input));
             }
         }
@@ -55,8 +55,8 @@ fn xxh64(bytes: &[u8]) -> u64 {
         }
     }
     hash = hash.wrapping_add(bytes.len() as u64);
-    let (words, rest) = rest.split_at(rest.len() / 8 * 8);
-    for input in words.chunks_exact(8) {
+    let (words, rest) = rest.as_chunks::<8>();
+    for input in words {
         hash = (hash ^ round(0, word(input))).rotate_left(27).wrapping_mul(P1).wrapping_add(P4);
     }
     let (half, rest) = rest.split_at(rest.len() / 4 * 4);

@@ -105,7 +105,7 @@ fn of_time(time: Timestamp, method: &str, args: &[Value]) -> Option<Value> {
         ("Add", [duration]) => at(nanos + i128::from(as_nanos(duration)?)),
         ("AddDate", [Value::Int(years), Value::Int(months), Value::Int(days)]) => {
             // Days beyond the end of a month carry over.
-            let date = time.to_zoned(TimeZone::UTC);
+            let date = time.to_zoned_datetime(TimeZone::UTC);
             let months = jiff::Span::new().try_months(years.checked_mul(12)?.checked_add(*months)?).ok()?;
             let first = date.first_of_month().ok()?.checked_add(months).ok()?.timestamp();
             at(first.as_nanosecond() + (i128::from(*days) + i128::from(date.day()) - 1) * 86_400_000_000_000)

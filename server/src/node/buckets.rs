@@ -36,7 +36,7 @@ pub fn connect(
     Bucket { scheme, name: bucket, needs_checksums }: Bucket,
 ) -> object_store::Result<Arc<dyn ObjectStore>> {
     // reqwest uses the process's default provider. An error means that it is already set.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = common::trust::provider().install_default();
     // Jobs try again by themselves, and a request should fail soon. The timeout counts from the start of a
     // download, and must allow a long one to resume.
     let retry = RetryConfig {

@@ -125,7 +125,7 @@ impl Section {
 
     /// Builds the crypto provider, ignoring unsupported ciphers and curves. As in Go, TLS 1.3 ciphers are always on.
     fn provider(&self) -> Result<CryptoProvider> {
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = common::trust::provider();
         if !self.cipher_suites.is_empty() {
             let is_listed = |name: &str| self.cipher_suites.iter().any(|listed| listed == name);
             provider

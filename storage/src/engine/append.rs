@@ -441,7 +441,7 @@ fn load_first_series<'a>(firsts: impl Iterator<Item = (&'a ShardStore, SeriesId)
 
     let mut locked = firsts.filter_map(|(shard, id)| Some((shard.state.try_lock()?, id))).peekable();
     while locked.peek().is_some() {
-        let mut states = SmallVec::<[_; SHARDS_LOADED_TOGETHER]>::new();
+        let mut states = SmallVec::<_, SHARDS_LOADED_TOGETHER>::new();
         states.extend(locked.by_ref().take(SHARDS_LOADED_TOGETHER));
         states.iter_mut().for_each(|(state, id)| state.head.expect(*id));
         black_box(states.iter().fold(0, |sum, (state, _)| sum ^ state.head.prefetch_expected()));

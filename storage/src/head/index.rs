@@ -54,10 +54,10 @@ impl Strings {
 
 /// The posting list of one label. Most labels belong to one pod or host, which has few series per shard. Four inline
 /// slots take no more space than a heap pointer and length.
-type Slots = SmallVec<[u32; 4]>;
+type Slots = SmallVec<u32, 4>;
 
 /// A small vector with one element per label of a series.
-type PerLabel<T> = SmallVec<[T; 16]>;
+type PerLabel<T> = SmallVec<T, 16>;
 
 /// One label name and its values.
 struct Name {

@@ -383,7 +383,7 @@ fn no_crash_while_summarizing_or_expiring_loses_a_summary_or_leaves_a_wrong_one_
         let horizon = horizons.iter().rfind(|(position, _)| *position <= crash.after).unwrap().1;
         let mut world = world(&crash.vfs);
         world.options.downsampling = settings(horizon);
-        world.options.retention_ms = Some(DAY_MS).filter(|_| horizon > i64::MIN);
+        world.options.retention_ms = (horizon > i64::MIN).then_some(DAY_MS);
         // Block ids must differ from those of the first run.
         let random = world.options.random.clone();
         world.options.random = Arc::new(move || !random());

@@ -270,7 +270,7 @@ fn a_killed_import_resumes_unless_the_target_has_lost_the_samples() {
     let writes_left = Arc::new(AtomicU64::new(0));
     let to = proxy::tamper(&target.client, {
         let left = writes_left.clone();
-        let is_allowed = move || left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let is_allowed = move || left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         move |line, _| if !line.contains("/write") || is_allowed() { u64::MAX } else { 0 }
     });
     let from = source.client.url();

@@ -80,7 +80,9 @@ impl Case {
             let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate(&own.certificate)], key));
             let mut roots = rustls::RootCertStore::empty();
             roots.add(certificate(&self.authority.pem)).unwrap();
-            let config = rustls::ClientConfig::builder_with_protocol_versions(&[version])
+            let config = rustls::ClientConfig::builder_with_provider(tests::client::tls_provider().into())
+                .with_protocol_versions(&[version])
+                .unwrap()
                 .with_root_certificates(roots)
                 .with_client_cert_resolver(Arc::new(own));
             let connection = rustls::ClientConnection::new(config.into(), "127.0.0.1".try_into().unwrap());

@@ -128,7 +128,9 @@ impl Tls {
 
     /// Performs the client side of the TLS handshake, and verifies that the server belongs to this cluster.
     pub(super) async fn connect(&self, stream: Stream, peer: Option<NodeId>) -> Result<Stream, Failure> {
-        let mut config = ClientConfig::builder_with_protocol_versions(&[&TLS13])
+        let mut config = ClientConfig::builder_with_provider(trust::provider().into())
+            .with_protocol_versions(&[&TLS13])
+            .expect("BUG: the provider lacks TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(KeyOnly))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(self.credentials.present())));
@@ -159,7 +161,9 @@ impl Tls {
         stream: Stream,
         waits: bool,
     ) -> io::Result<(Stream, Proof, Option<NodeId>)> {
-        let mut config = ServerConfig::builder_with_protocol_versions(&[&TLS13])
+        let mut config = ServerConfig::builder_with_provider(trust::provider().into())
+            .with_protocol_versions(&[&TLS13])
+            .expect("BUG: the provider lacks TLS 1.3")
             .with_client_cert_verifier(Arc::new(KeyOnly))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(self.credentials.present())));
         config.alpn_protocols = vec![if waits { WAITING } else { HTTP2 }.into()];

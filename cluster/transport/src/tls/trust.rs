@@ -6,7 +6,9 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -15,7 +17,13 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| rustls::crypto::ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| provider().signature_verification_algorithms);
+
+/// Returns the cryptographic algorithms for TLS.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// Trusted authorities and the name that node certificates must have. The name excludes other certificates from the
 /// same authorities.

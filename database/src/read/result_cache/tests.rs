@@ -314,8 +314,8 @@ fn run_history(nodes: u128, seed: u64) -> u64 {
         let time = world.now() - rng.below(age_max as u64) as i64;
         match rng.below(12) {
             0..3 => {
-                let missed_by =
-                    Some(rng.below(nodes as u64) as usize).filter(|_| nodes > 1 && rng.percent(60));
+                let node = rng.below(nodes as u64) as usize;
+                let missed_by = (nodes > 1 && rng.percent(60)).then_some(node);
                 world.write(series, vec![(time, rng.below(200) as f64)], missed_by);
             }
             3 => world.delete(series.0, TimeRange::new(time, time + rng.below(HOUR as u64) as i64)),

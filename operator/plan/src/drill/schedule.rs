@@ -1,9 +1,10 @@
 //! Cron schedules in UTC, with five fields: minute, hour, day of month, month and day of week.
 
 use super::super::observed::Ms;
-use chrono::DateTime;
 use croner::Cron;
 use croner::parser::CronParser;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 /// The name and the valid values of each field, for error messages.
 const FIELDS: [(&str, &str); 5] = [
@@ -46,15 +47,14 @@ impl Schedule {
 
     /// Returns the first matching time after `now`.
     pub fn next(&self, now: Ms) -> Option<Ms> {
-        let now = DateTime::from_timestamp(now.div_euclid(1000), 0)?;
-        Some(self.0.find_next_occurrence(&now, false).ok()?.timestamp_millis())
+        let now = Timestamp::from_second(now.div_euclid(1000)).ok()?.to_zoned_datetime(TimeZone::UTC);
+        Some(self.0.find_next_occurrence(&now, false).ok()?.timestamp().as_millisecond())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jiff::Timestamp;
 
     fn at(text: &str) -> Ms {
         text.parse::<Timestamp>().unwrap().as_millisecond()

@@ -74,7 +74,7 @@ fn encode(machine: &[u64]) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Vec<u64> {
-    bytes.chunks_exact(8).map(|b| u64::from_le_bytes(b.try_into().unwrap())).collect()
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
 }
 
 impl Network {
