@@ -16,6 +16,7 @@ use model::{
     AppendOptions, Batch, Deletion, Digest, Labels, Lane, Matcher, Replica, Samples, SeriesKey, Shard, Sink,
     TimeRange, Timestamp, namespace,
 };
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::Engine;
@@ -263,10 +264,8 @@ fn every_damaged_or_missing_object_is_named() {
                 std::fs::write(path, bytes).unwrap();
                 let error =
                     world.open(secret).and_then(|repository| world.restored(&repository, &name)).unwrap_err();
-                assert!(
-                    matches!(&error, Error::Damaged { object, .. } if Path::new(object) == path),
-                    "{error}"
-                );
+                assert_matches!(&error, Error::Damaged { object, .. } if Path::new(object) == path,
+                    "{error}");
             }
             std::fs::write(path, whole).unwrap();
         }

@@ -471,6 +471,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     /// A sixteenth of the budget in these tests.
     const PART: u64 = 1 << 20;
@@ -501,7 +502,7 @@ mod tests {
     #[test]
     fn only_a_request_that_can_never_fit_fails_permanently() {
         let ledger = ledger();
-        assert!(matches!(ledger.reserve(Share::Head, 12 * PART), Err(Denied::Limit { .. })));
+        assert_matches!(ledger.reserve(Share::Head, 12 * PART), Err(Denied::Limit { .. }));
         let _held = ledger.reserve(Share::Head, 5 * PART).unwrap();
         assert!(is_busy(ledger.reserve(Share::Head, 7 * PART)));
         assert_eq!((ledger.total(), ledger.available(Share::Head)), (5 * PART, 6 * PART));
@@ -562,7 +563,7 @@ mod tests {
     fn a_canceled_request_can_reserve_nothing() {
         let account = Account::default();
         account.cancel();
-        assert!(matches!(account.reserve(1), Err(Denied::Canceled)));
+        assert_matches!(account.reserve(1), Err(Denied::Canceled));
     }
 
     #[test]

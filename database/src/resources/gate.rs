@@ -362,6 +362,7 @@ impl Gate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use tokio::time::sleep;
 
     #[tokio::test]
@@ -369,7 +370,7 @@ mod tests {
         let gate = Gate::new(2, Duration::from_millis(5), "queries", "limits.x");
         let held = (gate.enter("a", sleep).await.unwrap(), gate.enter("a", sleep).await.unwrap());
         let error = gate.enter("a", sleep).await.unwrap_err();
-        assert!(matches!(error, Error::Overloaded { retry_after_s: RETRY_AFTER_S, .. }));
+        assert_matches!(error, Error::Overloaded { retry_after_s: RETRY_AFTER_S, .. });
         assert!(error.to_string().contains("limits.x"), "{error}");
         assert_eq!((gate.taken(), gate.waiting(), gate.refused()), (2, 0, 1));
         drop(held);
@@ -464,7 +465,7 @@ mod tests {
         let waiting = Vec::from_iter(long.iter().map(|permit| permit.awaits_turn()));
         assert_eq!(waiting, [[false; 4].as_slice(), &[true; 7]].concat());
         let error = gate.overdue(Arc::downgrade(&long[4]), Duration::ZERO, sleep).await;
-        assert!(matches!(error, Error::Overloaded { .. }));
+        assert_matches!(error, Error::Overloaded { .. });
         drop(long);
         assert_eq!((gate.taken(), gate.waiting(), gate.state.lock().lanes.len()), (0, 0, 0));
     }

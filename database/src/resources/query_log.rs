@@ -197,6 +197,7 @@ impl Drop for Entry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::future::pending;
     use tokio::time::{advance, timeout};
 
@@ -239,7 +240,7 @@ mod tests {
         let record = QueryRecord { namespace: "team".into(), ..Default::default() };
         let query = log.track::<(), Error>(record, pending());
         let (result, ()) = tokio::join!(biased; query, async { log.forget("team") });
-        assert!(matches!(result, Err(Error::Overloaded { .. })), "{result:?}");
+        assert_matches!(result, Err(Error::Overloaded { .. }));
     }
 
     #[test]

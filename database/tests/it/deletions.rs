@@ -3,6 +3,7 @@
 use crate::node::{NOW, Node, decode, until};
 use database::{Error, Origin};
 use model::{Batch, TimeRange};
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn derived_rows_lose_exactly_the_samples_deleted_after_their_ticket() {
@@ -25,7 +26,7 @@ async fn request_that_overlaps_a_deletion_is_stored_or_refused_but_never_dropped
         let result = node
             .write_during(&node.ticket(origin), &["m"], &[1], node.delete("team", "m", TimeRange::ALL))
             .await;
-        assert!(matches!(result, Err(Error::Overloaded { .. })), "{origin:?}: {result:?}");
+        assert_matches!(result, Err(Error::Overloaded { .. }), "{origin:?}: {result:?}");
         assert_eq!(node.stored().await, [""; 0]);
     }
     let ticket = node.ticket(Origin::Client);

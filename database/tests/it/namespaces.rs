@@ -2,6 +2,7 @@
 
 use crate::node::{Node, scope, until, wanted};
 use database::{Error, Origin};
+use std::assert_matches;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_in_flight_does_not_reach_a_new_namespace_of_the_same_name() {
@@ -41,7 +42,7 @@ async fn update_that_the_control_plane_refuses_changes_no_namespace() {
     let before = node.db.namespaces.list();
     let mut update = wanted("new", "retention", "7d");
     update.extend(wanted("team", "ha_replica_label", &"x".repeat(70_000)));
-    assert!(matches!(node.db.namespaces.apply(None, &update, false).await, Err(Error::Control(_))));
+    assert_matches!(node.db.namespaces.apply(None, &update, false).await, Err(Error::Control(_)));
     assert_eq!(node.db.namespaces.list(), before);
 }
 
@@ -87,6 +88,6 @@ async fn namespace_whose_series_are_unreadable_is_not_deleted_as_empty() {
     node.write(&node.ticket(Origin::Client), &["m"], &[-1]).await.unwrap();
     node.damage(-1);
     let result = node.db.namespaces.delete(None, "team", false).await;
-    assert!(matches!(&result, Err(Error::Conflict(why)) if why.contains("--yes")), "{result:?}");
+    assert_matches!(&result, Err(Error::Conflict(why)) if why.contains("--yes"));
     node.db.namespaces.delete(None, "team", true).await.unwrap();
 }

@@ -8,6 +8,7 @@ use ingest::Limits;
 use ingest::exposition::{self, Format};
 use model::downsample::DAY_MS;
 use model::{Batch, SeriesKey, TimeRange, Timestamp};
+use std::assert_matches;
 use std::sync::Arc;
 
 const HOUR: i64 = 3_600_000;
@@ -57,7 +58,7 @@ async fn import_is_refused_over_hidden_samples() {
         node.db.namespaces.apply(None, &wanted("default", "retention", default), false).await.unwrap();
         node.set(setting, short).await;
         let result = import(&node, "m").await;
-        assert!(matches!(result, Err(Error::Conflict(_))), "{setting}: {result:?}");
+        assert_matches!(result, Err(Error::Conflict(_)), "{setting}: {result:?}");
         import(&node, "other").await.unwrap();
         describe(&node, Origin::Import, "m", OLD + 2 * HOUR, OLD + DAY_MS).await.unwrap();
         node.set(setting, long).await;
@@ -75,7 +76,7 @@ async fn import_is_refused_over_hidden_summaries() {
     until("the horizon", async || node.purge().await.is_empty()).await;
     node.set("downsample", "off").await;
     let result = import(&node, "m").await;
-    assert!(matches!(result, Err(Error::Conflict(_))), "{result:?}");
+    assert_matches!(result, Err(Error::Conflict(_)));
     // The summary of the day has no sample in this time.
     describe(&node, Origin::Import, "m", OLD + 2 * HOUR, OLD + DAY_MS).await.unwrap();
 }
@@ -85,7 +86,7 @@ async fn import_waits_while_its_time_is_damaged() {
     let node = with_old_sample().await;
     node.damage(OLD + HOUR);
     let result = import(&node, "m").await;
-    assert!(matches!(result, Err(Error::Overloaded { .. })), "{result:?}");
+    assert_matches!(result, Err(Error::Overloaded { .. }));
     describe(&node, Origin::Import, "m", OLD - 4 * DAY_MS, OLD - 3 * DAY_MS).await.unwrap();
 }
 
@@ -95,7 +96,7 @@ async fn import_waits_for_a_restore() {
     let restore = Some(Restore::default());
     start_job(&node, Job { task: Task::Restore.into(), restore, ..Job::default() }).await;
     let result = import(&node, "m").await;
-    assert!(matches!(result, Err(Error::Overloaded { .. })), "{result:?}");
+    assert_matches!(result, Err(Error::Overloaded { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,7 +248,7 @@ async fn series_limit_counts_only_the_summaries_of_the_selected_time() {
     downsample(&node).await;
     assert_eq!(value(&node, "scalar(count(m))", OLD + HOUR, 1).await.unwrap(), 1.0);
     let all = value(&node, "scalar(count(count_over_time(m[9d])))", 0, 1).await;
-    assert!(matches!(all, Err(Error::Data(model::Error::Limit { .. }))), "{all:?}");
+    assert_matches!(all, Err(Error::Data(model::Error::Limit { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]

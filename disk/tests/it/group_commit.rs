@@ -3,6 +3,7 @@
 use disk::fault::Operation;
 use disk::log::{Log, Options, Position};
 use disk::{Error, FaultVfs, RealVfs, Vfs};
+use std::assert_matches;
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -137,7 +138,7 @@ fn futures_resolve_when_a_committing_thread_has_synced() {
         log.close();
         committer.join().unwrap();
     });
-    assert!(matches!(log.append(b"late"), Err(Error::Failed { .. })));
+    assert_matches!(log.append(b"late"), Err(Error::Failed { .. }));
     drop(log);
     assert_eq!(read_all(vfs, dir.path()).len(), 200);
 }

@@ -4,6 +4,7 @@ use disk::log::{CorruptRange, Log, Options, Recovered, SegmentNumber, Torn, deco
 use disk::{CrashVfs, Error, OpenMode, Vfs};
 use proptest::prelude::*;
 use rustix::time::{ClockId, clock_gettime};
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -382,7 +383,7 @@ fn a_later_format_is_refused_by_its_version() {
     header[36..].copy_from_slice(&checksum.to_le_bytes());
     written.overwrite(SegmentNumber(5), 0, &header);
     let refused = open(&written.vfs, &written.options).err().unwrap();
-    assert!(matches!(refused, Error::Version { found: 3, known: 2, .. }), "{refused}");
+    assert_matches!(refused, Error::Version { found: 3, known: 2, .. }, "{refused}");
     assert_eq!(decode_segment(&written.bytes(SegmentNumber(5)), &mut |_| ()), None);
 }
 

@@ -4,6 +4,7 @@ use disk::crash::{Dropped, Exploration, Survivors};
 use disk::fault::{Fault, Operation, Rule};
 use disk::log::{Log, Options, Position, SegmentNumber};
 use disk::{CrashVfs, Error, FaultVfs};
+use std::assert_matches;
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ fn a_failed_fsync_is_never_acknowledged_and_never_tried_again() {
         log.commit(first).unwrap();
         vfs.add(Rule::new(Operation::Sync, Fault::Eio).nth(1));
         let second = log.append(b"second").unwrap();
-        assert!(matches!(log.commit(second), Err(Error::Io { .. })));
+        assert_matches!(log.commit(second), Err(Error::Io { .. }));
         let (syncs, writes) = (vfs.calls(Operation::Sync, DIR), vfs.calls(Operation::Write, DIR));
         // The disk works again, but the log stays failed because the contents of the disk are unknown.
         assert!(is_failed(log.commit(second)));
@@ -171,7 +172,7 @@ fn recovery_takes_neither_a_read_error_nor_one_bad_read_for_damage() {
     }
     drop(log);
     vfs.add(Rule::new(Operation::Read, Fault::Eio).path("0000000000000002").bytes(5_000..5_001));
-    assert!(matches!(reopen(), Err(Error::Io { .. })));
+    assert_matches!(reopen(), Err(Error::Io { .. }));
     for nth in 1..=7 {
         vfs.clear();
         vfs.add(Rule::new(Operation::Read, Fault::Flip).path(".log").nth(nth));
@@ -204,7 +205,7 @@ fn a_skipped_sector_costs_its_records_and_an_unreadable_end_is_not_cut() {
     let end = 40 + 100 * 1017;
     vfs.add(Rule::new(Operation::Read, Fault::Eio).bytes(end - 100..end + 100));
     let refused = reopen(&mut Vec::new());
-    assert!(matches!(refused, Err(Error::Io { .. })), "what cannot be read must not be cut");
+    assert_matches!(refused, Err(Error::Io { .. }), "what cannot be read must not be cut");
     vfs.clear();
     let mut numbers = Vec::new();
     reopen(&mut numbers).unwrap();

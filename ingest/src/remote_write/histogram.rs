@@ -153,6 +153,7 @@ pub(super) fn accept(row: &mut HistogramRow) -> Result<(), Invalid> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     /// Decodes the concatenated `fields` as a histogram and returns its counts.
     fn counts(fields: &[&[u8]]) -> Counts {
@@ -174,7 +175,7 @@ mod tests {
         assert_eq!(zero(&[&count_int, &zero_int, &zero_float]), 0.0);
         assert_eq!(zero(&[&count_float, &zero_int, &zero_float]), 5.0);
         assert_eq!(zero(&[&count_float, &zero_float, &zero_int]), 0.0);
-        assert!(matches!(counts(&[&count_float, &count_int]), Counts::Integer { count: 9, .. }));
-        assert!(matches!(counts(&[&count_int, &count_float]), Counts::Float { count: 9.0, .. }));
+        assert_matches!(counts(&[&count_float, &count_int]), Counts::Integer { count: 9, .. });
+        assert_matches!(counts(&[&count_int, &count_float]), Counts::Float { count: 9.0, .. });
     }
 }

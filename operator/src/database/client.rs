@@ -179,6 +179,7 @@ mod tests {
     use hyper::service::service_fn;
     use hyper_util::rt::TokioIo;
     use serde_json::json;
+    use std::assert_matches;
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::net::TcpListener;
@@ -237,18 +238,18 @@ mod tests {
         let unreachable = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = unreachable.local_addr().unwrap().port();
         let error = client(port, Duration::from_millis(50)).get("127.0.0.1", "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+        assert_matches!(error, Error::Unreachable { .. }, "{error}");
         assert!(error.to_string().contains("no response within 50ms"), "{error}");
         drop(unreachable);
         let error = client(port, LONG).get("127.0.0.1", "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+        assert_matches!(error, Error::Unreachable { .. }, "{error}");
     }
 
     #[tokio::test]
     async fn an_answer_without_end_is_cut_off() {
         let (port, ip, _) = node(1, 0, 200, vec![b' '; RESPONSE_BYTES_MAX + 1]).await;
         let error = client(port, LONG).get(&ip, "/x").await.unwrap_err();
-        assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+        assert_matches!(error, Error::Unreachable { .. }, "{error}");
     }
 
     #[tokio::test]
@@ -262,10 +263,10 @@ mod tests {
         assert_eq!(ask(&["127.0.0.9", &busy, &fine]).await.unwrap(), json!(1));
         assert_eq!(fine_asked.load(Ordering::Relaxed), 1);
         let refused = ask(&[&refuses, &fine]).await.unwrap_err();
-        assert!(matches!(refused, Error::Refused { status: StatusCode::CONFLICT, .. }), "{refused}");
+        assert_matches!(refused, Error::Refused { status: StatusCode::CONFLICT, .. }, "{refused}");
         assert_eq!(fine_asked.load(Ordering::Relaxed), 1);
         // The error comes from the last node tried.
         assert!(ask(&[&busy]).await.unwrap_err().to_string().contains("no leader"));
-        assert!(matches!(ask(&[]).await, Err(Error::NoReadyNode)));
+        assert_matches!(ask(&[]).await, Err(Error::NoReadyNode));
     }
 }

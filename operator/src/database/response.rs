@@ -220,6 +220,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use serde_json::json;
+    use std::assert_matches;
 
     const NODE: &str = "0a0b0c0d0e0f01020304050607080900";
 
@@ -436,7 +437,7 @@ mod tests {
         assert_eq!(ok(r#"{"status":"success","data":[1]}"#).unwrap(), json!([1]));
         assert_eq!(ok("{}").unwrap(), Value::Null);
         for invalid in ["", "[1]", "<html>"] {
-            assert!(matches!(ok(invalid), Err(Error::InvalidResponse { .. })), "{invalid}");
+            assert_matches!(ok(invalid), Err(Error::InvalidResponse { .. }), "{invalid}");
         }
     }
 

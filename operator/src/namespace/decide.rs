@@ -225,6 +225,7 @@ fn is_same(one: &str, other: &str) -> bool {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+    use std::assert_matches;
 
     fn object(name: &str, created: &str, spec: Value) -> SarsenNamespace {
         let mut object = json!({
@@ -339,7 +340,7 @@ mod tests {
         let elsewhere = object("b", "2025-01-01T00:00:00Z", json!({ "name": "other" }));
         let all = [&new, &old, &elsewhere];
         let of = |object| decide(&Input { object, all: &all, database: says() });
-        assert!(matches!(of(&old).0, Step::Apply(_)));
+        assert_matches!(of(&old).0, Step::Apply(_));
         let (step, verdict) = of(&new);
         assert_eq!((step, verdict.applied, verdict.reason), (Step::Nothing, Some(false), "Conflict"));
         assert!(verdict.message.contains("SarsenNamespace z is older"), "{verdict:?}");
@@ -347,7 +348,7 @@ mod tests {
         let mut left = old.clone();
         left.metadata.deletion_timestamp = old.metadata.creation_timestamp.clone();
         let input = Input { object: &new, all: &[&left, &new], database: says() };
-        assert!(matches!(decide(&input).0, Step::Apply(_)));
+        assert_matches!(decide(&input).0, Step::Apply(_));
         // Of two objects created in the same second, exactly one wins.
         let twin = object("y", "2026-01-01T00:00:00Z", json!({}));
         let both = [&old, &twin];
@@ -360,7 +361,7 @@ mod tests {
         let mut object = namespace(json!({ "deletionPolicy": "Delete", "retention": "90d" }));
         assert_eq!(step(&object, says()), Step::AddFinalizer);
         object.metadata.finalizers = Some(vec![names::NAMESPACE_FINALIZER.into()]);
-        assert!(matches!(step(&object, says()), Step::Apply(_)));
+        assert_matches!(step(&object, says()), Step::Apply(_));
         object.spec.deletion_policy = DeletePolicy::Retain;
         assert_eq!(step(&object, says()), Step::RemoveFinalizer);
         object.metadata.finalizers = None;

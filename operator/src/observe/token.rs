@@ -56,6 +56,7 @@ mod tests {
     use crate::plan;
     use crate::render::sample;
     use serde_json::json;
+    use std::assert_matches;
 
     #[test]
     fn a_token_is_compared_until_the_container_restarts() {
@@ -77,6 +78,6 @@ mod tests {
         assert_eq!(check(first, Some(&note), secret, "one"), (false, None));
         assert_eq!(check(first, Some(&note), secret, "two"), (true, None));
         assert_eq!(check(first, Some(&note), "next-token", "two"), (false, None));
-        assert!(matches!(check(second, Some(&note), secret, "two"), (false, Some(_))));
+        assert_matches!(check(second, Some(&note), secret, "two"), (false, Some(_)));
     }
 }

@@ -573,6 +573,7 @@ fn nearest(key: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::path::Path;
 
     /// Generates `docs/reference/configuration.md`.
@@ -718,7 +719,7 @@ mod tests {
     #[test]
     fn a_token_is_never_shown() {
         let config = yaml("join_token: squeamish-ossifrage\n").unwrap();
-        assert!(matches!(&config.join_token, Auto::Set(token) if token.reveal() == "squeamish-ossifrage"));
+        assert_matches!(&config.join_token, Auto::Set(token) if token.reveal() == "squeamish-ossifrage");
         let told = [format!("{config:?}"), config.to_yaml()];
         for text in told {
             assert!(!text.contains("ossi") && text.contains(values::REDACTED), "{text}");

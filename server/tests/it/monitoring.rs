@@ -3,6 +3,7 @@
 use crate::node::{Node, until};
 use api::ProblemKind;
 use serde_json::Value;
+use std::assert_matches;
 
 const DASHBOARDS: [&str; 2] = [
     include_str!("../../../docs/monitoring/nodes.json"),
@@ -21,7 +22,7 @@ fn alerts() -> Vec<(String, String)> {
 fn has_result(node: &Node, expr: &str) -> Option<bool> {
     let encoded: String = form_urlencoded::byte_serialize(expr.as_bytes()).collect();
     let answer = node.get(&format!("/api/v1/query?query={encoded}"));
-    assert!(matches!(answer.status, 200 | 503), "{expr}: {}", answer.text());
+    assert_matches!(answer.status, 200 | 503, "{expr}: {}", answer.text());
     Some(!answer.json()["data"]["result"].as_array()?.is_empty())
 }
 

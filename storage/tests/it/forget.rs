@@ -4,6 +4,7 @@ use crate::world::*;
 use disk::CrashVfs;
 use disk::crash::Exploration;
 use model::{Digest, Forgotten, Import, Replica, SealedBlocks, Shard, TimeRange};
+use std::assert_matches;
 use std::sync::Arc;
 use storage::Engine;
 
@@ -106,7 +107,7 @@ fn a_block_that_comes_back_before_its_file_is_removed_stays() {
     engine.forget(shard).unwrap();
     for (block, (body, tail)) in blocks.iter().zip(&files) {
         let begun = engine.begin_import(shard, block, tail, 0).unwrap();
-        assert!(matches!(begun, Import::Missing(missing) if missing.len() == 1), "it is not here any more");
+        assert_matches!(begun, Import::Missing(missing) if missing.len() == 1, "it is not here any more");
         engine.import(shard, block.id, 0, body).unwrap();
         engine.finish_import(shard, block.id).unwrap();
     }

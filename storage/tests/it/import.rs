@@ -8,6 +8,7 @@ use model::{
     BLOCK_PAGE, Error, Import, Replica, SealedBlock, SealedBlocks, SeriesId, Shard, Sink, TimeRange,
 };
 use proptest::prelude::*;
+use std::assert_matches;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use storage::Engine;
@@ -395,7 +396,7 @@ fn after_a_failed_write_or_fsync_the_copy_begins_anew() {
         let to = to_world.open();
         to.begin_import(shard, &blocks[0], &tail(from, shard, &blocks[0]), 0).unwrap();
         vfs.add(Rule::new(operation, Fault::Eio).path(".part"));
-        assert!(matches!(copy(from, &to, shard, &blocks[0]), Err(Error::Io { .. })), "{operation:?}");
+        assert_matches!(copy(from, &to, shard, &blocks[0]), Err(Error::Io { .. }), "{operation:?}");
         vfs.clear();
         assert!(to.list(shard).unwrap().is_empty());
         assert_eq!(copy(from, &to, shard, &blocks[0]).unwrap(), blocks[0].tail_at(), "{operation:?}");

@@ -8,6 +8,7 @@ use model::{
     Busy, Deletion, Digest, Error, Labels, Ledger, Matcher, Metadata, Pressure, Replica, Shard, Share, Sink,
     TimeRange,
 };
+use std::assert_matches;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::Engine;
@@ -349,7 +350,7 @@ fn under_pressure_caches_shrink_then_the_head_flushes_then_new_series_wait() {
     assert_eq!((engine.series_count(), ledger.pressure() < Pressure::Head), (1_000, true));
 
     fill_to(16);
-    assert!(matches!(offer(&engine, fleet, 0..1_001, NOW + 1), Err(Error::Busy(Busy::HeadFull))));
+    assert_matches!(offer(&engine, fleet, 0..1_001, NOW + 1), Err(Error::Busy(Busy::HeadFull)));
     assert_eq!(offer(&engine, fleet, 0..1_000, NOW + 2).unwrap(), 1_000);
     assert_eq!((floats(&engine, &fleet(0)).len(), engine.series_count()), (3, 1_000));
     drop(other);
@@ -363,7 +364,7 @@ fn a_backfill_waits_for_a_flush_while_live_series_go_on() {
     let engine = world.open();
     let backfill = |n: u32| offer(&engine, long, n * 100..(n + 1) * 100, NOW - 24 * HOUR);
     let refused = (0..100).find(|&n| backfill(n).is_err()).expect("the backfill never waits");
-    assert!(matches!(backfill(refused), Err(Error::Busy(Busy::HeadFull))));
+    assert_matches!(backfill(refused), Err(Error::Busy(Busy::HeadFull)));
     let batch = |t| Rows::default().floats(&*engine, &fleet(0), &[(t, 1.0)]).0;
     assert!(engine.is_outrunning_flushes(&batch(NOW - HOUR)) && !engine.is_outrunning_flushes(&batch(NOW)));
     assert_eq!((offer(&engine, fleet, 0..500, NOW).unwrap(), engine.series_limit()), (500, None));
@@ -431,7 +432,7 @@ fn writes_wait_for_a_stalled_disk_before_the_log_overflows() {
         engine.append(&Arc::new(rows.0), Default::default()).map(|appended| appended.written.floats)
     };
     let refused = (0..1_000).find(|&i| append(i).is_err()).expect("the backlog has no limit");
-    assert!(matches!(append(refused), Err(Error::Busy(Busy::LogBacklog))));
+    assert_matches!(append(refused), Err(Error::Busy(Busy::LogBacklog)));
     engine.commit().unwrap();
     assert_eq!(append(refused).unwrap(), 1);
 }
@@ -450,7 +451,7 @@ fn a_heavy_sender_waits_for_a_flush_and_leaves_room_for_a_light_one() {
         engine.append(&Arc::new(rows.0), Default::default()).map(|_| engine.commit().unwrap())
     };
     let refused = (0..500).find(|&n| heavy(n).is_err()).expect("the sender never waits");
-    assert!(matches!(heavy(refused), Err(Error::Busy(Busy::HeadFull))));
+    assert_matches!(heavy(refused), Err(Error::Busy(Busy::HeadFull)));
     assert_eq!(offer(&engine, fleet, 0..1_000, NOW + 1).unwrap(), 1_000);
     engine.relieve().unwrap();
     assert!(heavy(refused).is_ok());

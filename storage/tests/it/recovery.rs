@@ -2,6 +2,7 @@
 
 use crate::world::*;
 use model::{Metadata, MetricType, Source};
+use std::assert_matches;
 use std::task::Poll;
 
 #[test]
@@ -56,8 +57,8 @@ fn nothing_may_be_acknowledged_before_it_is_committed() {
     let mut again = Rows::default().floats(&*engine, &a, &[(1, 1.0)]).append(&engine);
     assert!(is_durable(&mut again).is_pending());
     engine.commit().unwrap();
-    assert!(matches!(is_durable(&mut again), Poll::Ready(Ok(()))));
-    assert!(matches!(is_durable(&mut first), Poll::Ready(Ok(()))));
+    assert_matches!(is_durable(&mut again), Poll::Ready(Ok(())));
+    assert_matches!(is_durable(&mut first), Poll::Ready(Ok(())));
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn with_an_interval_writes_are_done_at_once_and_durable_soon() {
     let thread = std::thread::spawn(move || looping.commit_loop());
     let a = labels("a", 1);
     let mut appended = Rows::default().floats(&*engine, &a, &[(1, 1.0)]).append(&engine);
-    assert!(matches!(is_durable(&mut appended), Poll::Ready(Ok(()))));
+    assert_matches!(is_durable(&mut appended), Poll::Ready(Ok(())));
     let began = std::time::Instant::now();
     while engine.stats().wal_commits == 0 || engine.stats().wal_pending_bytes > 0 {
         assert!(began.elapsed().as_secs() < 30, "nobody commits");

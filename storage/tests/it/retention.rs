@@ -3,6 +3,7 @@
 use crate::world::*;
 use model::clock::{Clock, ClockTrust};
 use model::{TimeRange, Timestamp};
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use storage::{Engine, Lowered};
@@ -394,7 +395,7 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
             world.set_now(NOW + error);
             world.options.retention_grace_ms = 0;
             let (engine, clock) = doubting(&world);
-            assert!(matches!(clock.standing(), ClockTrust::Doubted(_)), "{:?}", clock.standing());
+            assert_matches!(clock.standing(), ClockTrust::Doubted(_), "{:?}", clock.standing());
             assert_eq!(engine.maintain().unwrap().expired, 0);
             assert_eq!(floats(&engine, &labels("m", 0)), rows);
             let now = Rows::default().floats(&*engine, &labels("m", 0), &[(NOW, 1.0)]).append(&engine);

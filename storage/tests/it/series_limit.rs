@@ -6,6 +6,7 @@ use model::{
     AppendOptions, Deletion, Holding, Labels, Ledger, Matcher, RejectReason, Replica, Shard, Sink, TimeRange,
     namespace, value,
 };
+use std::assert_matches;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ fn metrics_that_grow_with_the_hosts_are_no_explosion() {
     assert_eq!(growth_of_hosts(&[[30].as_slice(), &[1; 20]].concat()), broad);
 
     // The buckets, the sum and the count of one histogram.
-    assert!(matches!(growth_of_hosts(&[12, 1, 1]), Some(Growth::Explosion(_))));
+    assert_matches!(growth_of_hosts(&[12, 1, 1]), Some(Growth::Explosion(_)));
 }
 
 #[test]

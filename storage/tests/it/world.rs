@@ -6,6 +6,7 @@ use model::{
     Appended, Batch, BatchSeries, Deletion, Histogram, HistogramRow, Labels, Matcher, Replica, Samples,
     Selection, Sink, Source, TimeRange, Timestamp,
 };
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -151,7 +152,7 @@ pub fn write(engine: &Engine, labels: &Labels, rows: &[(i64, f64)]) {
     assert!(appended.unknown.is_empty());
     assert_eq!(appended.rejected, []);
     engine.commit().unwrap();
-    assert!(matches!(is_durable(&mut appended), Poll::Ready(Ok(()))));
+    assert_matches!(is_durable(&mut appended), Poll::Ready(Ok(())));
 }
 
 /// Returns a histogram with the given count.

@@ -15,6 +15,7 @@ use cluster_core::state::{Command, Outcome, Profile};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::Health;
 use network::{Network, copy, read_identity, wipe_raft};
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 pub fn me(n: u16, boot: u128) -> NodeParams {
@@ -787,9 +788,9 @@ fn what_peers_send_in_error_is_refused_and_changes_nothing() {
             Event::Request { from: Some(from), id: 1 << 40, body },
             &mut out,
         );
-        assert!(matches!(&out[0], Effect::Refused { from: Some(by), .. } if *by == from), "{out:?}");
+        assert_matches!(&out[0], Effect::Refused { from: Some(by), .. } if *by == from, "{out:?}");
         controller.step(Now::at(network.now), Event::Message { from, bytes: vec![7; 9] }, &mut out);
-        assert!(matches!(out.last(), Some(Effect::Refused { .. })), "{out:?}");
+        assert_matches!(out.last(), Some(Effect::Refused { .. }), "{out:?}");
     }
     assert_eq!(network.at(1).state(), before.as_ref());
 }

@@ -8,6 +8,7 @@ use disk::crash::Exploration;
 use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, Vfs};
 use model::{Labels, Replica, Timestamp};
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -259,7 +260,7 @@ fn a_hint_that_is_too_large_for_a_frame_goes_out_in_several_and_so_do_the_labels
             Some(Effect::Remove(_)) => break,
         };
     }
-    assert!(matches!(effect, Some(Effect::Remove(_))), "{effect:?}");
+    assert_matches!(effect, Some(Effect::Remove(_)));
     assert!(frames > 20, "{frames}");
     assert_eq!(target.replica.content().len(), rows);
     assert_eq!(replay.replayed(), Replayed { delivered: 1, dropped: 0, expired_bytes: 0 });
@@ -341,7 +342,7 @@ fn a_refusal_that_passes_drops_nothing_and_is_asked_about_less_and_less_often() 
                 _ => replay.step(&situation(now_ms, &view, &own), Event::Tick),
             };
         }
-        assert!(matches!(effect, Some(Effect::Remove(_))), "{reply:?}: {effect:?}");
+        assert_matches!(effect, Some(Effect::Remove(_)), "{reply:?}: {effect:?}");
         assert_eq!(replay.replayed(), Replayed { delivered: 2, dropped: 0, expired_bytes: 0 });
         assert_eq!(replay.why_refused(), None);
     }
@@ -358,7 +359,7 @@ fn consecutive_hints_share_a_frame() {
 fn what_a_node_will_never_take_is_dropped_counted_and_said() {
     let mut replay = Replay::new(NODE, 1 << 20);
     let (refusals, left) = refuse(&mut replay, &Reply::Never { why: "no rows".into() }, 60_000);
-    assert!(matches!(left, Some(Effect::Remove(_))), "{left:?}");
+    assert_matches!(left, Some(Effect::Remove(_)));
     assert_eq!((refusals, replay.why_dropped()), (3, "no rows"), "together, and then each");
     assert_eq!(replay.replayed(), Replayed { delivered: 0, dropped: 2, expired_bytes: 0 });
 }
@@ -370,7 +371,7 @@ fn a_hint_that_becomes_too_old_while_its_node_refuses_makes_way() {
     let (own, view) = (Memory::new(SHARDS), view(1, 3, 3, SHARDS));
     let now = situation(200_000, &view, &own);
     let later = Situation { oldest: Timestamp(6), ..now };
-    assert!(matches!(replay.step(&later, Event::Tick), Some(Effect::Remove(_))));
+    assert_matches!(replay.step(&later, Event::Tick), Some(Effect::Remove(_)));
     let expired_bytes = 2 * missed(&["a"], true).len() as u64;
     assert_eq!(replay.replayed(), Replayed { delivered: 0, dropped: 0, expired_bytes });
 }

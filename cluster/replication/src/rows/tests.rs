@@ -3,6 +3,7 @@ use cluster_testing::KEY;
 use model::histogram::{Counts, ResetHint, Span};
 use model::{Batch, BatchSeries, Histogram, HistogramRow, Labels, Samples, SeriesId, Shard};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -287,7 +288,7 @@ fn more_than_the_limits_is_refused_before_memory_is_taken_for_it() {
         let mut batch = Batch::default();
         let decoder = Decoder { limits, ..decoder() };
         let error = decoder.decode(&section, &mut NoNumbers, &mut batch, &mut vec![]).unwrap_err();
-        assert!(matches!(error, Error::TooMuch { what: w, .. } if w == what), "{error}");
+        assert_matches!(error, Error::TooMuch { what: w, .. } if w == what, "{error}");
         assert!(batch.timestamps.capacity() == 0);
     };
     refused(Limits { series_max: 999, rows_max: u32::MAX }, "series");

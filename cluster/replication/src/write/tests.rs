@@ -10,6 +10,7 @@ use cluster_core::view::{Departed, View};
 use cluster_testing::{KEY, Memory, batch, labels, view};
 use model::{AppendOptions, Batch, Durable, Error, Labels, RejectReason, Replica, Sink};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -254,9 +255,7 @@ fn a_replica_that_lost_its_numbers_or_the_series_asks_and_gets_the_rows() {
     for (to, frame) in std::mem::take(&mut request.frames) {
         cluster.deliver(to, &frame);
         let (_, reply, _) = &cluster.nodes[&to].replies[0];
-        assert!(
-            matches!(reply, Reply::Appended { missing, unknown, .. } if missing.is_empty() && unknown.is_empty())
-        );
+        assert_matches!(reply, Reply::Appended { missing, unknown, .. } if missing.is_empty() && unknown.is_empty());
     }
 }
 
@@ -297,7 +296,7 @@ fn an_epoch_that_differs_a_foreign_shard_and_malformed_bytes_change_nothing() {
     other[0] = 2;
     assert_eq!(receive(&node.view, &other), Reply::BehindEpoch { epoch: 1 });
     let stranger = View { me: NodeId(9), ..View::clone(&node.view) };
-    assert!(matches!(receive(&stranger, &frame), Reply::NotHeld { .. }));
+    assert_matches!(receive(&stranger, &frame), Reply::NotHeld { .. });
     for len in 0..frame.len() {
         // A bare header is a valid frame without rows.
         let reply = receive(&node.view, &frame[..len]);
@@ -318,11 +317,9 @@ fn a_node_that_is_known_to_be_removed_gives_nobody_rows_although_the_placement_i
     view.gone.insert(ME, Departed { address: String::new(), at_ms: 0, heir: None });
     let received = node.receiver.receive(&view, &node.replica, ME, &frame);
     assert!(received.durable.is_none());
-    assert!(
-        matches!(&received.reply, Reply::Failed { why } if why.contains("removed")),
+    assert_matches!(&received.reply, Reply::Failed { why } if why.contains("removed"),
         "{:?}",
-        received.reply
-    );
+        received.reply);
     assert!(cluster.replica(2).content().is_empty());
 }
 
@@ -415,9 +412,7 @@ fn one_full_replica_does_not_matter_and_two_refuse_for_good() {
     cluster.settle(&mut request);
     let Verdict::Acknowledged { rejected } = request.coordinator.verdict() else { panic!("not decided") };
     assert_eq!((rejected.len(), rejected[0].reason), (1, RejectReason::SeriesLimit));
-    assert!(
-        matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all == rejected)
-    );
+    assert_matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all == rejected);
 }
 
 #[test]
@@ -435,7 +430,7 @@ fn the_series_limit_of_the_coordinator_is_one_vote() {
     request.frames.retain(|(to, _)| *to != NodeId(3));
     cluster.settle(&mut request);
     request.coordinator.on_deadline();
-    assert!(matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all.len() == 1));
+    assert_matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all.len() == 1);
     assert_eq!(request.coordinator.missed(), []);
 
     // If the deciding replica is away, the client must retry.
@@ -444,7 +439,7 @@ fn the_series_limit_of_the_coordinator_is_one_vote() {
     request.frames.retain(|(to, _)| *to != NodeId(3));
     cluster.settle(&mut request);
     request.coordinator.on_deadline();
-    assert!(matches!(request.coordinator.outcome(), Some(Err(Error::Unavailable { .. }))));
+    assert_matches!(request.coordinator.outcome(), Some(Err(Error::Unavailable { .. })));
 }
 
 #[test]
@@ -517,7 +512,7 @@ fn write_restarts_under_a_newer_placement_without_waiting_for_a_silent_replica()
     write.step(now, Event::Reply(first, NodeId(2), stale.into()), &mut effects);
     assert!(effects.is_empty() && write.awaits_view());
     write.step(now, Event::ViewChanged(new), &mut effects);
-    assert!(matches!(effects[..], [Effect::Append(second)] if second != first), "{effects:?}");
+    assert_matches!(effects[..], [Effect::Append(second)] if second != first, "{effects:?}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::frame::{Frame, RequestFrame};
 use super::tls::{Credentials, Fallback, Tls};
 use super::*;
 use parking_lot::Mutex;
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -232,7 +233,7 @@ async fn a_peer_that_restarts_is_lost_and_seen_again() {
     wait_for(&mut events, Event::Lost(TWO)).await;
     until(|| one.send(TWO, Kind::Raft, Bytes::new()).is_err()).await;
     let away = one.call(TWO, Kind::Write, Bytes::new(), LONG).await;
-    assert!(matches!(away, Err(Error::Unreachable { .. })), "{away:?}");
+    assert_matches!(away, Err(Error::Unreachable { .. }));
 
     let again = Peer::new(Manner::Echo);
     let _two = start_at(&address, identity(2), quick(), &again).await;
@@ -330,11 +331,11 @@ async fn a_call_ends_at_its_deadline_and_when_its_handler_gives_up_or_is_busy() 
     assert_eq!(call(Duration::from_millis(20)).await, Err(Error::Deadline(TWO)));
     assert_eq!(one.queues()[&TWO].waiting, 0);
     *peer.manner.lock() = Manner::Forget;
-    assert!(matches!(call(LONG).await, Err(Error::Failed { .. })));
+    assert_matches!(call(LONG).await, Err(Error::Failed { .. }));
     *peer.manner.lock() = Manner::Busy;
     assert_eq!(call(LONG).await, Err(Error::PeerBusy(TWO)));
     let nobody = one.call(NodeId(9), Kind::Control, Bytes::new(), LONG).await;
-    assert!(matches!(nobody, Err(Error::Unreachable { .. })));
+    assert_matches!(nobody, Err(Error::Unreachable { .. }));
 }
 
 async fn stream(one: &Transport, body: &'static str, within: Duration) -> Chunks {
@@ -360,7 +361,7 @@ async fn a_streamed_answer_comes_whole_and_in_order() {
     }
     assert_eq!(count, 100);
     let mut chunks = stream(&one, "0 0", LONG).await;
-    assert!(matches!(chunks.next().await, Some(Err(Error::Failed { .. }))));
+    assert_matches!(chunks.next().await, Some(Err(Error::Failed { .. })));
     assert!(chunks.next().await.is_none());
 }
 
@@ -416,7 +417,7 @@ async fn the_longest_frame_goes_through_and_a_longer_one_does_not_leave() {
     assert_eq!(one.call(TWO, Kind::Write, body.clone(), LONG).await, Ok(body));
     let longer = Bytes::from(vec![7; frame::BYTES_MAX + 1]);
     let refused = one.call(TWO, Kind::Write, longer, LONG).await;
-    assert!(matches!(refused, Err(Error::TooLarge { .. })));
+    assert_matches!(refused, Err(Error::TooLarge { .. }));
 }
 
 #[tokio::test]
@@ -546,7 +547,7 @@ async fn a_start_is_remembered_by_who_was_called_and_an_old_copy_of_that_moment_
     // The start is now committed: no event is needed, and the boot id must still be remembered.
     let agreed = PeerAddress { address: "127.0.0.1:2".to_owned(), starts: 7, is_voter: true };
     two.set_peers(&BTreeMap::from([(NodeId(1), agreed)]), &BTreeSet::new());
-    assert!(matches!(attempt(7, 71).await, Event::Refused { reason: Refusal::Copied, .. }));
+    assert_matches!(attempt(7, 71).await, Event::Refused { reason: Refusal::Copied, .. });
 }
 
 #[tokio::test]
@@ -584,7 +585,7 @@ async fn a_later_start_is_refused_while_the_known_one_answers() {
 
     let (copy, mut claims) = start(run_of(1, 6, 60), quick(), &peer).await;
     connect(&copy, 2, two.address());
-    assert!(matches!(next(&mut claims).await, Event::Refused { reason: Refusal::Contested, .. }));
+    assert_matches!(next(&mut claims).await, Event::Refused { reason: Refusal::Contested, .. });
     match next(&mut claims).await {
         Event::Refused { reason: Refusal::Copied, why, .. } => assert!(why.contains("--fork"), "{why}"),
         other => panic!("{other:?}"),
@@ -603,7 +604,7 @@ async fn another_node_at_the_address_is_refused() {
     let (one, mut events) = start(identity(1), quick(), &Peer::new(Manner::Echo)).await;
     connect(&one, 3, two.address());
     let event = next(&mut events).await;
-    assert!(matches!(event, Event::Refused { by: NodeId(3), reason: Refusal::Node, .. }), "{event:?}");
+    assert_matches!(event, Event::Refused { by: NodeId(3), reason: Refusal::Node, .. });
 }
 
 #[tokio::test]
@@ -637,7 +638,7 @@ async fn who_joins_needs_the_token_only() {
     let refused = ask(SECRET, Bytes::from_static(b"now")).await.unwrap_err();
     assert!(refused.to_string().contains("say please"), "{refused}");
     let refused = ask(2, Bytes::from_static(b"please")).await.unwrap_err();
-    assert!(matches!(refused, Error::Join { reason: Some(Refusal::Token), .. }), "{refused}");
+    assert_matches!(refused, Error::Join { reason: Some(Refusal::Token), .. }, "{refused}");
     let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     assert!(join(&nobody, &join_identity(9, SECRET), Bytes::new(), &bounds, LONG).await.is_err());
 }

@@ -415,6 +415,7 @@ mod tests {
     use cluster_core::jobs::Progress;
     use cluster_core::placement::{Domain, Node, NodeState, Placement};
     use serde_json::{Value, json};
+    use std::assert_matches;
     use std::num::NonZeroU32;
 
     /// Returns a view of three healthy nodes with the given ids.
@@ -446,8 +447,9 @@ mod tests {
             ("9", false, "no node \"9\""),
         ] {
             let error = find(&view, given).unwrap_err();
-            assert!(
-                matches!((&error, is_ambiguous), (Error::Invalid(_), true) | (Error::NotFound(_), false)),
+            assert_matches!(
+                (&error, is_ambiguous),
+                (Error::Invalid(_), true) | (Error::NotFound(_), false),
                 "{error:?}"
             );
             assert!(error.to_string().contains(words), "{error:?}");
@@ -470,11 +472,11 @@ mod tests {
         }
         assert!(find(&view, "db").unwrap_err().to_string().contains("a1 (db:7421), b2 (db:7431); give"));
         for given in ["db:742", "http://"] {
-            assert!(matches!(find(&view, given), Err(Error::NotFound(_))), "{given}");
+            assert_matches!(find(&view, given), Err(Error::NotFound(_)), "{given}");
         }
         // One node's host is the prefix of another node's id.
         view.nodes.get_mut(&NodeId(0xc3)).unwrap().address = "a:7421".to_owned();
-        assert!(matches!(find(&view, "a"), Err(Error::Invalid(_))));
+        assert_matches!(find(&view, "a"), Err(Error::Invalid(_)));
     }
 
     #[test]
@@ -482,14 +484,14 @@ mod tests {
         let mut view = view([1, 2, 3]);
         view.nodes.get_mut(&NodeId(3)).unwrap().health = Health::Down;
         let error = check_is_down(&view, &Operation::Remove(NodeId(2))).unwrap_err();
-        assert!(matches!(error, Error::Conflict(_)));
+        assert_matches!(error, Error::Conflict(_));
         assert!(check_is_down(&view, &Operation::Replace { old: NodeId(3), new: NodeId(2) }).is_ok());
         let request = OperationRequest { node: Some("2".into()), lost: true, ..OperationRequest::default() };
         assert!(kind(&view, "drain", &request).unwrap_err().to_string().contains("removed or replaced"));
         assert_eq!(kind(&view, "remove", &request).unwrap(), Operation::Remove(NodeId(2)));
         assert!(kind(&view, "rebalance", &request).unwrap_err().to_string().contains("parameter \"node\""));
         assert!(kind(&view, "replace", &request).unwrap_err().to_string().contains("OLD-ID"));
-        assert!(matches!(kind(&view, "explode", &request), Err(Error::NotFound(_))));
+        assert_matches!(kind(&view, "explode", &request), Err(Error::NotFound(_)));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::world::World;
 use kube::ResourceExt;
 use operator_resources::{DrillResult, DrillRun, FailureMode, Lose, SarsenDrill, Span, names};
 use serde_json::{Value, json};
+use std::assert_matches;
 
 const DIGEST: &str = "00ff";
 
@@ -154,7 +155,7 @@ fn an_unrelated_failure_ends_a_drill_and_restores_its_pods() {
         story.until_drilled();
         let run = story.world.drill_run().unwrap();
         // The drill is interrupted, because a second failure briefly took two of three replicas down.
-        assert!(matches!(run.result, DrillResult::Interrupted), "{run:?}");
+        assert_matches!(run.result, DrillResult::Interrupted, "{run:?}");
         assert!(run.message.contains("db-b-1"), "{run:?}");
         let done = story.until("the pod to be back", |world, _| world.runs("db-a-1"));
         assert!(newcomers(&done).is_empty(), "{done:?}");
@@ -236,7 +237,7 @@ fn input<'a>(drill: &'a SarsenDrill, health: &'a HealthSummary) -> Input<'a> {
 fn a_drill_starts_only_on_a_healthy_cluster() {
     let once = object(json!({ "lose": "Node" }));
     let calm = calm();
-    assert!(matches!(drill::decide(&input(&once, &calm)).1, Step::Begin(_)), "{calm:?}");
+    assert_matches!(drill::decide(&input(&once, &calm)).1, Step::Begin(_), "{calm:?}");
     type Change = fn(&mut Observed);
     let changes: [(Change, &str); 8] = [
         (|observed| node(observed, "db-c-1").unwrap().health = Health::Down, "db-c-1: it is unreachable"),
@@ -310,9 +311,7 @@ fn a_schedule_waits_for_a_while_and_leaves_a_run_out_with_the_reason() {
         (DrillResult::Skipped, "Skipped")
     );
     let event = drill::event_for(&before, &status).unwrap();
-    assert!(
-        matches!(&event, Event { warning: true, reason: "DrillSkipped", message, .. } if message.contains("a rollout"))
-    );
+    assert_matches!(&event, Event { warning: true, reason: "DrillSkipped", message, .. } if message.contains("a rollout"));
     assert_eq!(drill::event_for(&status, &status), None);
     let (_, step) = look(&mut weekly, "2026-01-13T10:00:03Z", None);
     let Step::Begin(run) = step else { panic!("{step:?}") };

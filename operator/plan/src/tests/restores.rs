@@ -4,6 +4,7 @@ use super::super::*;
 use super::named::changed;
 use super::spec;
 use super::story::{Story, is_quiet};
+use std::assert_matches;
 
 /// Returns the observation of a healthy cluster's PVCs, restored without pods into `namespace`.
 fn restored(namespace: &str) -> Observed {
@@ -28,11 +29,9 @@ fn copies_in_another_namespace_start_only_as_a_fork_of_one_founder() {
     let mut observed = restored("there");
     observed.claims.remove("db-c-1");
     let first = plan(&observed);
-    assert!(
-        matches!(&first.actions[..], [Action::Note { instance, note: Note::Found, .. }] if instance == "db-a-1"),
+    assert_matches!(&first.actions[..], [Action::Note { instance, note: Note::Found, .. }] if instance == "db-a-1",
         "{:?}",
-        first.actions
-    );
+        first.actions);
     assert_eq!(first.status.phase, "Restoring");
     observed.claims.get_mut("db-b-1").unwrap().founds = Some("there".into());
     let second = plan(&observed);
@@ -58,7 +57,7 @@ fn a_restored_pod_is_deleted_after_it_has_shown_where_its_volume_came_from() {
     let pod = Pod { group: "a".into(), hash: "v1".into(), origin: Some("here".into()), ..Pod::default() };
     observed.pods.insert("db-a-1".into(), pod);
     let actions = plan(&observed).actions;
-    assert!(matches!(&actions[0], Action::Note { note: Note::Origin(origin), .. } if origin == "here"));
+    assert_matches!(&actions[0], Action::Note { note: Note::Origin(origin), .. } if origin == "here");
     observed.claims.get_mut("db-a-1").unwrap().home = Some("here".into());
     assert_eq!(changed(&plan(&observed).actions), ["db-a-1"]);
 }

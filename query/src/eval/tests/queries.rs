@@ -1,6 +1,7 @@
 //! Tests of whole queries: evaluation times, limits and annotations.
 
 use super::*;
+use std::assert_matches;
 
 fn counter() -> Memory {
     let values: Vec<f64> = (0..60).map(f64::from).collect();
@@ -95,9 +96,7 @@ fn limits_name_the_key_that_raises_them() {
     let options = Options { subquery_steps_max: 10, ..Options::default() };
     assert_eq!(limit_key(run(options, "sum_over_time(c[5m:1s])")), "limits.query_subquery_steps_max");
     let options = Options { steps_max: 10, ..Options::default() };
-    assert!(
-        matches!(run(options, "c"), Error::BadData(text) if text.contains("maximum resolution of 10 points"))
-    );
+    assert_matches!(run(options, "c"), Error::BadData(text) if text.contains("maximum resolution of 10 points"));
 }
 
 #[test]
@@ -130,7 +129,7 @@ fn a_canceled_query_stops() {
     let params = Params::default();
     params.account.cancel();
     let got = Engine::new(Options::default()).instant(&counter(), "c", Timestamp(0), &params);
-    assert!(matches!(got, Err(Error::Canceled)));
+    assert_matches!(got, Err(Error::Canceled));
 }
 
 #[test]

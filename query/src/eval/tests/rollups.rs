@@ -9,6 +9,7 @@ use model::{
     LabelQuery, Labels, Limited, Matcher, Metadata, Selection, SeriesSet, Source, TimeRange, Timestamp,
 };
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -416,7 +417,7 @@ fn incompatible_values_give_a_warning_instead_of_a_partial_sum() {
             "m{job='b',pod='c'} {{count:1 buckets:[1]}}x99",
         ]);
         let answer = rolled_up.at("sum(rate(m[1h]))", 70);
-        assert!(matches!(answer.value, Value::Vector(vector) if vector.is_empty()));
+        assert_matches!(answer.value, Value::Vector(vector) if vector.is_empty());
         assert!(answer.warnings[0].contains("`m without (pod)`"), "{:?}", answer.warnings);
         assert_eq!(rolled_up.value("histogram_count(sum(m))", 70), 2.0);
     }
@@ -433,7 +434,7 @@ fn change_of_type_between_intervals_gives_a_warning_instead_of_a_reset() {
         for after in types.into_iter().filter(|after| *after != before) {
             let rolled_up = RolledUp::of(&[&format!("m{{pod='a'}} {before}x60 {after}x60")]);
             let answer = rolled_up.at("sum(increase(m[5m]))", 65);
-            assert!(matches!(answer.value, Value::Vector(vector) if vector.is_empty()), "{before} {after}");
+            assert_matches!(answer.value, Value::Vector(vector) if vector.is_empty(), "{before} {after}");
             assert!(answer.warnings[0].contains("`m without (pod)`"), "{:?}", answer.warnings);
             assert_eq!(rolled_up.value("count(sum(increase(m[5m])))", 66), 1.0);
         }
@@ -481,7 +482,7 @@ fn unanswerable_queries_get_a_warning_and_no_number() {
         assert_eq!(rolled_up.at(text, 290).warnings, Vec::<String>::new(), "{text}");
         let params = Params { needs_all_steps: true, ..Params::default() };
         let strict = Engine::new(Options::default()).instant(&rolled_up, text, Timestamp(HORIZON), &params);
-        assert!(matches!(strict, Err(Error::Execution(_))), "{text}");
+        assert_matches!(strict, Err(Error::Execution(_)), "{text}");
     }
     assert_eq!(rolled_up.value("sum({job='a'})", 10), 31.0);
 }

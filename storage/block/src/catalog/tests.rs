@@ -5,6 +5,7 @@ use crate::{Builder, Header, SampleCursor, order};
 use disk::{CrashVfs, OpenMode, Vfs};
 use model::{Labels, Ledger, MatchOp, Matcher, Samples, SeriesKey, Share};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
@@ -229,7 +230,7 @@ fn shortcut_does_not_return_damaged_samples() {
         )?;
         Ok(true)
     });
-    assert!(matches!(read, Err(Error::Corrupt { path, .. }) if path == group.blocks()[0].meta().path));
+    assert_matches!(read, Err(Error::Corrupt { path, .. }) if path == group.blocks()[0].meta().path);
     assert!(!group.catalog().unwrap().is_damaged());
 }
 

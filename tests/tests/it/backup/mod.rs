@@ -8,6 +8,7 @@ mod snapshots;
 mod unshared;
 
 use serde_json::Value;
+use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 use tests::client::Client;
@@ -76,7 +77,7 @@ fn write(client: &Client, series: &[Series]) {
     let body = v1::request(series).snappy();
     until("a write", BOUND, || {
         let answer = client.send("POST", "/api/v1/write", &[], &body)?;
-        assert!(matches!(answer.status, 204 | 503), "{answer:?}");
+        assert_matches!(answer.status, 204 | 503, "{answer:?}");
         (answer.status == 204).then_some(()).ok_or(answer.body)
     });
 }

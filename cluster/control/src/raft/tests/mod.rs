@@ -5,6 +5,7 @@ mod network;
 use super::*;
 use disk::Rng;
 use network::{CLUSTER, Network, identity};
+use std::assert_matches;
 
 fn three() -> Network {
     let mut network = Network::new(7);
@@ -127,7 +128,7 @@ fn a_log_of_somebody_else_or_none_is_refused_at_the_start() {
     let vfs = std::sync::Arc::new(disk::CrashVfs::new());
     let dir = std::path::Path::new("/raft");
     let open = |expected| Store::open(vfs.clone(), dir, expected);
-    assert!(matches!(open(Some(identity(1))), Err(Error::Foreign { found: None, .. })));
+    assert_matches!(open(Some(identity(1))), Err(Error::Foreign { found: None, .. }));
     let (store, _) = open(None).unwrap();
     let (_, effects) = Member::create(identity(1), Vec::new(), Options::default());
     for effect in effects {
@@ -137,7 +138,7 @@ fn a_log_of_somebody_else_or_none_is_refused_at_the_start() {
     }
     drop(store);
     assert!(open(Some(identity(1))).is_ok());
-    assert!(matches!(open(Some(identity(2))), Err(Error::Foreign { found: Some(_), .. })));
+    assert_matches!(open(Some(identity(2))), Err(Error::Foreign { found: Some(_), .. }));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use disk::Rng;
 use model::{Damage, Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
 use network::{ALL, Net, SHARDS};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -512,9 +513,7 @@ fn only_copies_that_answer_reads_are_given_away() {
     let epoch = view.epoch();
     assert_eq!(ask(&view, epoch, coming[0]), Reply::Refused(Refusal::NotHeld { shard: coming[0] }));
     let theirs = cluster_core::view::View { me: view.placement.replicas(coming[0])[0].node, ..view };
-    assert!(
-        matches!(ask(&theirs, epoch, coming[0]), Reply::Blocks { blocks, more: false } if blocks.len() == 1)
-    );
+    assert_matches!(ask(&theirs, epoch, coming[0]), Reply::Blocks { blocks, more: false } if blocks.len() == 1);
     assert_eq!(ask(&theirs, epoch - 1, coming[0]), Reply::Refused(Refusal::Stale { epoch }));
     assert_eq!(ask(&theirs, epoch + 1, coming[0]), Reply::Refused(Refusal::Behind { epoch }));
     assert!(serve(&theirs, &net.me, NodeId(network::ME), b"\x01nonsense").is_err());

@@ -4,6 +4,7 @@ use super::*;
 use crate::read::coordinator::{Coordinator, Event as ReadEvent, Mode, Outcome, ReplicaRead};
 use crate::read::wire::{Chunk, VERSION};
 use model::{Damage, ShardSet};
+use std::assert_matches;
 
 /// Creates three replicas. The local one lacks one sample of series 1, and all of series 2.
 fn world() -> World {
@@ -145,7 +146,7 @@ fn replica_with_an_older_placement_is_asked_again_when_the_last_one_stays_silent
     let again = coordinator.step(coordinator.wake_at_ms().unwrap(), ReadEvent::Tick);
     assert_eq!(Vec::from_iter(again.iter().map(|ask| ask.node)), [peer[0].node]);
     coordinator.step(501, answer(&again[0]));
-    assert!(matches!(coordinator.outcome(), Some(Outcome::Done { .. })));
+    assert_matches!(coordinator.outcome(), Some(Outcome::Done { .. }));
 }
 
 #[test]
@@ -180,7 +181,7 @@ fn rows_are_asked_of_a_replica_that_sent_digests_if_the_first_is_slow() {
     let again = coordinator.step(90, ReadEvent::Tick);
     assert!(again.len() == 1 && again[0].mode == Mode::Whole && again[0].node != rows[0].node);
     coordinator.step(100, answer(&again[0]));
-    assert!(matches!(coordinator.outcome(), Some(Outcome::Done { .. })));
+    assert_matches!(coordinator.outcome(), Some(Outcome::Done { .. }));
 }
 
 #[test]
@@ -267,10 +268,10 @@ fn a_slow_local_disk_is_read_only_if_the_majority_needs_it() {
     };
     let bounds = Bounds { fetch_bytes_max: 1 << 20 };
     let mut select = Select::new(Arc::new(world.view.clone()), selection, world.plan(), bounds);
-    assert!(matches!(select.step(0, Event::Tick)[..], [Effect::Send { .. }, Effect::Send { .. }]));
+    assert_matches!(select.step(0, Event::Tick)[..], [Effect::Send { .. }, Effect::Send { .. }]);
     assert!(select.step(60, Event::Tick).is_empty(), "the peers are only late");
     let effects = select.step(61, Event::Failed { number: 0, why: "the connection ended".into() });
-    assert!(matches!(effects[..], [Effect::Own(_)]), "{effects:?}");
+    assert_matches!(effects[..], [Effect::Own(_)], "{effects:?}");
 }
 
 #[test]
@@ -303,7 +304,7 @@ fn a_local_result_that_arrives_during_a_fetch_changes_nothing() {
     // The peers are late, so the local copy is asked too. It answers after them, and before the fetch.
     let mut todo: VecDeque<Effect> = select.step(0, Event::Tick).into();
     todo.extend(select.step(60, Event::Tick));
-    assert!(matches!(todo.back(), Some(Effect::Own(_))));
+    assert_matches!(todo.back(), Some(Effect::Own(_)));
     while let Some(effect) = todo.pop_front() {
         match effect {
             Effect::Own(ask) => {
@@ -348,7 +349,7 @@ fn silent_fetch_is_given_up_after_half_of_the_time_where_another_copy_is_suspect
     let (mut select, ..) = fetching(&world);
     assert_eq!(select.wake_at_ms(), 30_000);
     let asked = select.step(30_000, Event::Tick);
-    assert!(matches!(asked[..], [Effect::Send { to: NodeId(3), .. }]), "{asked:?}");
+    assert_matches!(asked[..], [Effect::Send { to: NodeId(3), .. }], "{asked:?}");
 }
 
 #[test]
@@ -359,7 +360,7 @@ fn a_silent_fetch_is_given_up_where_another_copy_is_well() {
     let wake = select.wake_at_ms();
     assert!(wake < 5_000);
     let asked = select.step(wake, Event::Tick);
-    assert!(matches!(&asked[..], [Effect::Send { to: other, .. }] if *other != to), "{asked:?}");
+    assert_matches!(&asked[..], [Effect::Send { to: other, .. }] if *other != to, "{asked:?}");
     assert!(!select.is_done());
 }
 

@@ -12,6 +12,7 @@ use cluster_testing::{self as testing, Memory};
 use disk::Rng;
 use model::{Damage, Digest, Labels, Lane, Replica, SeriesId, Shard, TimeRange, Timestamp};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -536,10 +537,10 @@ fn another_placement_is_answered_so_and_nothing_is_done() {
     let epoch = node.view.epoch();
     let held = (0..SHARDS as u16).find(|s| net.holders(Shard(*s)).contains(&0)).unwrap();
     let strange = (0..SHARDS as u16).find(|s| !net.holders(Shard(*s)).contains(&0)).unwrap();
-    assert!(matches!(ask(epoch, held), Reply::Digests(_)));
+    assert_matches!(ask(epoch, held), Reply::Digests(_));
     assert_eq!(ask(epoch - 1, held), Reply::Refused(Refusal::Stale { epoch }));
     assert_eq!(ask(epoch + 1, held), Reply::Refused(Refusal::Behind { epoch }));
-    assert!(matches!(ask(epoch, strange), Reply::Digests(seen) if seen[0].damaged));
+    assert_matches!(ask(epoch, strange), Reply::Digests(seen) if seen[0].damaged);
     assert_eq!(ask(epoch, 999), Reply::Refused(Refusal::NotHeld { shard: Shard(999) }));
     assert!(node.server.serve(0, &node.view, &node.replica, NodeId(2), b"junk").is_err());
 }
@@ -598,8 +599,8 @@ fn rows_that_are_here_and_not_yet_durable_are_waited_for() {
     let apply = || RepairWork::Apply { shard, range, wanted: wanted.clone(), rows: rows.clone(), deleted: 0 };
     let own = &net.nodes[0].replica;
     own.lag(true);
-    assert!(matches!(perform(own, apply()), Done::Failed(_)));
-    assert!(matches!(perform(own, apply()), Done::Failed(_)), "the row is here, and not durable");
+    assert_matches!(perform(own, apply()), Done::Failed(_));
+    assert_matches!(perform(own, apply()), Done::Failed(_), "the row is here, and not durable");
     own.lag(false);
     assert_eq!(perform(own, apply()), Done::Applied { fetched: 1, appended: 0, mismatches: 0, missing: 0 });
     assert!(own.has_durably(id(1), 5, 1.0) && own.idle_rows() == 0);
