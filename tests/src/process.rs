@@ -196,20 +196,21 @@ pub fn plugin_binary() -> PathBuf {
     program("kubectl-sarsen", "KUBECTL_SARSEN_BIN")
 }
 
+/// Returns the output directory of the profile that built this program, such as `target/debug`.
+pub(crate) fn profile_dir() -> PathBuf {
+    // The depth of tests, benchmarks and examples below that directory depends on the version of Cargo.
+    let own = std::env::current_exe().expect("this program has a path");
+    let found = own.ancestors().find(|folder| folder.join("examples").is_dir());
+    found.expect("this program is in Cargo's target directory").to_owned()
+}
+
 fn program(name: &str, variable: &str) -> PathBuf {
-    let from_environment = std::env::var_os(variable).map(PathBuf::from);
-    // Binaries are in target/debug, and test binaries are in target/debug/deps.
-    let beside = || {
-        let own = std::env::current_exe().ok()?;
-        let places = own.ancestors().skip(1).take(2).map(|folder| folder.join(name));
-        places.max_by_key(|path| path.is_file())
-    };
-    match from_environment.or_else(beside) {
-        Some(path) if path.is_file() => path,
-        path => panic!(
-            "there is no {name} at {path:?}: use `cargo xtask test -p tests`, or `cargo build --workspace --bins` before"
-        ),
-    }
+    let path = std::env::var_os(variable).map_or_else(|| profile_dir().join(name), PathBuf::from);
+    assert!(
+        path.is_file(),
+        "there is no {name} at {path:?}: use `cargo xtask test -p tests`, or `cargo build --workspace --bins` before"
+    );
+    path
 }
 
 /// A running single-node database.

@@ -2,7 +2,7 @@
 
 use super::page::{Example, shows};
 use crate::client::Client;
-use crate::process::{BOUND, Process, binary, free_port};
+use crate::process::{BOUND, Process, binary, free_port, profile_dir};
 use crate::until::until;
 use regex::{Captures, Regex};
 use std::collections::BTreeMap;
@@ -116,9 +116,7 @@ impl Terminal {
         let script = address.replace_all(command, |found: &Captures| self.address(&found[0])).into_owned();
         let script = self.filled(&script);
         // With `--release`, the database binary is in a different target directory than the other programs.
-        let test = std::env::current_exe().expect("this program has a path");
-        let folders =
-            [binary().with_file_name(""), test.with_file_name(".."), test.with_file_name("../examples")];
+        let folders = [binary().with_file_name(""), profile_dir(), profile_dir().join("examples")];
         let programs = std::env::join_paths(folders).expect("folders without a colon");
         let mut shell = Command::new("bash");
         shell.args(["-o", "pipefail", "-ec", &format!("set -a; . ~/.variables\n{script}")]);
