@@ -307,6 +307,25 @@ fn narrow_queries_read_little_however_large_the_node_is() {
 }
 
 #[test]
+fn repeated_narrow_query_reads_nothing_from_the_disk() {
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let mut world = world(&vfs);
+    world.options.block_cache_bytes = 64 << 20;
+    fill(&world.open(), 10);
+
+    let engine = world.open();
+    let matchers = [Matcher::equal("__name__", "m5"), Matcher::equal("host", "h7")];
+    let bytes_of_query = || {
+        let before = vfs.bytes_read();
+        assert_eq!(read(&engine, &matchers, TimeRange::ALL).len(), 10);
+        vfs.bytes_read() - before
+    };
+
+    assert!(bytes_of_query() > 0);
+    assert_eq!(bytes_of_query(), 0);
+}
+
+#[test]
 fn damaged_catalog_is_written_again() {
     let vfs = CrashVfs::new();
     let engine = world(&vfs).open();

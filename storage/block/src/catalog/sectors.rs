@@ -24,8 +24,8 @@ pub(crate) struct Sectors {
 }
 
 impl Sectors {
-    /// Reads the sectors that contain the file range `wanted`, and returns them with their offset. Returns `None` after any failure, which only a read of
-    /// the block's pages may blame on the block.
+    /// Returns the sectors that contain the file range `wanted`, with their offset, from the cache or the file. Returns
+    /// `None` after any failure, which only a read of the block's pages may blame on the block.
     pub fn read(&self, block: &Reader, wanted: &Range<usize>) -> Option<(usize, Bytes)> {
         let sectors = wanted.start / SECTOR..wanted.end.div_ceil(SECTOR);
         let is_usable = wanted.len() <= READ_BYTES_MAX && 4 * sectors.end <= self.checksums.len();
@@ -34,15 +34,25 @@ impl Sectors {
         }
 
         let at = sectors.start * SECTOR;
-        let mut bytes = vec![0; (sectors.end * SECTOR).min(block.footer().body_len()) - at];
+        let place = at..(sectors.end * SECTOR).min(block.footer().body_len());
+        if let Some(bytes) = block.files.cached(block.pages, &place) {
+            return Some((at, bytes));
+        }
+
+        let mut bytes = vec![0; place.len()];
         block.read_at(&*block.file().ok()?, at, &mut bytes).ok()?;
 
         let mut stream = Stream::new(&self.catalog);
         let table = self.checksums.start;
         let stored = stream.get(table + 4 * sectors.start..table + 4 * sectors.end).ok()?;
         let computed = bytes.chunks(SECTOR).map(|sector| crc32fast::hash(sector).to_le_bytes());
-        let is_intact = computed.eq(stored.as_chunks().0.iter().copied());
-        is_intact.then(|| (at, bytes.into()))
+        if computed.ne(stored.as_chunks().0.iter().copied()) {
+            return None;
+        }
+
+        let bytes = Bytes::from(bytes);
+        block.files.keep(block.pages, place, &bytes);
+        Some((at, bytes))
     }
 }
 
