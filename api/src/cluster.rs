@@ -152,6 +152,8 @@ pub struct ClusterStatus {
     pub gaps: Vec<crate::Gap>,
     #[serde(default)]
     pub backups: crate::Backups,
+    /// Null until the cold tier is first set.
+    pub cold: Option<crate::ColdTier>,
     /// The problems of all nodes that answer, most severe first. Older nodes omit it.
     pub problems: Option<Vec<crate::Problem>>,
     /// The conditions, rejections and suggestions of all nodes that answer.

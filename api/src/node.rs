@@ -139,8 +139,11 @@ pub struct Storage {
     pub blocks: u64,
     /// Number of samples in all blocks.
     pub block_samples: u64,
-    /// Total size of all blocks.
+    /// Total size of all blocks on the node's disk.
     pub block_bytes: u64,
+    /// Total size of the objects in the cold tier that have the values of some of these blocks.
+    #[serde(default)]
+    pub cold_bytes: u64,
     /// Number of write-ahead log segments.
     pub wal_segments: u64,
     /// Absent unless a namespace is downsampled.

@@ -32,6 +32,10 @@ words! {
         Damage = "damage",
         /// Acknowledged samples may be gone for good.
         Gap = "gap",
+        /// An object of the cold tier is missing or corrupt.
+        ColdObjectLost = "cold_object_lost",
+        /// The node cannot use the location of the cold tier, or cannot bring blocks back from it.
+        ColdFailing = "cold_failing",
         /// The node rejects new series.
         SeriesLimit = "series_limit",
         /// The node rejects the new series of one metric.
@@ -96,7 +100,9 @@ impl ProblemKind {
     pub fn severity(self) -> Severity {
         use ProblemKind::*;
         match self {
-            ReadOnly | Damage | Gap | WritesRefused | AlertsUndelivered => Severity::Critical,
+            ReadOnly | Damage | Gap | ColdObjectLost | WritesRefused | AlertsUndelivered => {
+                Severity::Critical
+            }
             _ => Severity::Warning,
         }
     }

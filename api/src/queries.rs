@@ -98,4 +98,10 @@ pub struct ExplainedPart {
     pub bytes: u64,
     /// The nested subexpressions.
     pub parts: Vec<ExplainedPart>,
+    /// Number of requests that the asked node has made to the cold tier. Only the whole query has it, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cold_requests: Option<u64>,
+    /// Number of bytes that these requests have read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cold_bytes: Option<u64>,
 }

@@ -24,6 +24,12 @@ pub struct NamespaceUsage {
     pub queries: u64,
     /// Time spent on queries and lookups.
     pub query_seconds: f64,
+    /// The part of `bytes` that is in the cold tier.
+    pub cold_bytes: u64,
+    /// Number of requests to the cold tier that the asked nodes have made for queries.
+    pub cold_requests: u64,
+    /// Number of bytes that these requests have read.
+    pub cold_read_bytes: u64,
 }
 
 /// The response of `GET /api/v1/status/usage`. Each list is sorted by bytes, and may be truncated.

@@ -9,10 +9,29 @@
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
+use std::ops::Range;
 
-const SALT_BYTES: usize = 32;
+pub(crate) const SALT_BYTES: usize = 32;
 const FRAME_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
+
+/// Returns the size of an object of `bytes` bytes after encryption.
+pub(crate) fn sealed_bytes(bytes: u64) -> u64 {
+    SALT_BYTES as u64 + bytes + (bytes / FRAME_BYTES as u64 + 1) * TAG_BYTES as u64
+}
+
+/// Returns the place of the frames that have `range` of an object of `bytes` bytes.
+pub(crate) fn sealed_range(range: &Range<u64>, bytes: u64) -> Range<u64> {
+    let start = |frame: u64| SALT_BYTES as u64 + frame * (FRAME_BYTES + TAG_BYTES) as u64;
+    start(range.start / FRAME_BYTES as u64)
+        ..start(range.end.div_ceil(FRAME_BYTES as u64)).min(sealed_bytes(bytes))
+}
+
+/// Returns whether `key_check` is an empty object `name` that was encrypted with `secret`.
+pub(crate) fn is_key_of(secret: &[u8], name: &str, key_check: &[u8]) -> bool {
+    let mut cipher = Cipher::new(secret, name);
+    cipher.open(Some(key_check)).and_then(|_| cipher.open(None)).is_some()
+}
 
 /// The state of one object, in one direction.
 pub(crate) struct Cipher<'a> {
@@ -88,6 +107,19 @@ impl<'a> Cipher<'a> {
         })?;
         Some(out)
     }
+
+    /// Returns `range` of an object, given its salt and its [`sealed_range`]. Returns `None` if they are not authentic.
+    pub fn open_range(mut self, salt: &[u8], range: &Range<u64>, sealed: &[u8]) -> Option<Vec<u8>> {
+        self.derive(salt);
+        self.frames = range.start / FRAME_BYTES as u64;
+        let mut out = self.open(Some(sealed))?;
+        if !self.pending.is_empty() {
+            out.append(&mut self.open(None)?);
+        }
+
+        let skipped = range.start as usize % FRAME_BYTES;
+        out.get(skipped..skipped + (range.end - range.start) as usize).map(<[u8]>::to_vec)
+    }
 }
 
 #[cfg(test)]
@@ -120,6 +152,26 @@ mod tests {
             }
             sealed[at] ^= 1;
             prop_assert!(open(b"secret", "a", &sealed, chunk).is_none());
+        }
+
+        #[test]
+        fn any_range_opens_from_its_frames(
+            bytes in prop_oneof![Just(2 * FRAME_BYTES), 1..3 * FRAME_BYTES],
+            ends in any::<[prop::sample::Index; 2]>(), is_tail: bool,
+        ) {
+            let plain = Vec::from_iter((0..bytes).map(|at| (at % 251) as u8));
+            let mut cipher = Cipher::new(b"secret", "a");
+            let sealed = [cipher.seal(Some(&plain)), cipher.seal(None)].concat();
+            prop_assert_eq!(sealed.len() as u64, sealed_bytes(bytes as u64));
+
+            let start = ends[0].index(bytes);
+            let end = if is_tail { bytes } else { start + 1 + ends[1].index(bytes - start) };
+            let range = start as u64..end as u64;
+            let place = sealed_range(&range, bytes as u64);
+            let frames = &sealed[place.start as usize..place.end as usize];
+            let open = |frames| Cipher::new(b"secret", "a").open_range(&sealed[..SALT_BYTES], &range, frames);
+            prop_assert!(open(frames).as_deref() == Some(&plain[start..end]));
+            prop_assert!(open(&frames[1..]).is_none());
         }
     }
 }

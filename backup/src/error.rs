@@ -45,6 +45,8 @@ impl Error {
             | Error::Damaged { .. }
             | Error::Denied { .. } => false,
             Error::Control(cluster_node::Error::Control(ControlError::Refused(_))) => false,
+            // An object is missing or corrupt.
+            Error::Data(model::Error::Cold { shard: Some(_), .. }) => false,
             Error::Store { .. } | Error::Data(_) | Error::Control(_) => true,
         }
     }

@@ -1,5 +1,6 @@
 //! The names and messages at a location. `docs/format/backup.md` describes them.
 
+use crate::cipher::{self, Cipher};
 use cluster_core::details::NamespaceDetails;
 use model::{Digest, SeriesKey, TimeRange};
 use prost::Message;
@@ -18,6 +19,32 @@ pub(crate) struct Marker {
     /// An encrypted empty object, if the repository is encrypted.
     #[prost(bytes = "vec", tag = "3")]
     pub key_check: Vec<u8>,
+}
+
+impl Marker {
+    /// Creates the marker that is stored as `name`.
+    pub fn new(name: &str, id: u64, secret: Option<&[u8]>) -> Marker {
+        let key_check = secret.map(|secret| Cipher::new(secret, name).seal(None));
+        Marker { format: FORMAT, id, key_check: key_check.unwrap_or_default() }
+    }
+
+    /// Returns the secret of the marker's location, given that of this node, or the reason why that does not fit.
+    pub fn choose_secret(
+        &self,
+        name: &str,
+        own: Option<Vec<u8>>,
+        writes: bool,
+    ) -> Result<Option<Vec<u8>>, &'static str> {
+        match own {
+            Some(_) if self.key_check.is_empty() && writes => {
+                Err("it is not encrypted, but `backup_key_file` is set; choose a new location")
+            }
+            _ if self.key_check.is_empty() => Ok(None),
+            None => Err("it is encrypted; set `backup_key_file` on every node"),
+            Some(own) if cipher::is_key_of(&own, name, &self.key_check) => Ok(Some(own)),
+            Some(_) => Err("it is encrypted with another key than that in `backup_key_file`"),
+        }
+    }
 }
 
 #[derive(Clone, Message)]

@@ -6,6 +6,8 @@
 //!                                                           └► prune ─────┘
 //! ```
 //!
+//! [`cold`] keeps old blocks at such a location instead of on the nodes.
+//!
 //! `docs/format/backup.md` has the layout, and `docs/decisions/0015-backups.md` the reasons. Everything below `service`
 //! blocks, on threads of its own.
 //!
@@ -15,6 +17,7 @@
 //! * No row is restored before the digest of its object has been recomputed.
 
 mod cipher;
+pub mod cold;
 mod compat;
 mod conflicts;
 mod control;
@@ -38,6 +41,7 @@ mod store;
 mod summarize;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 pub use error::Error;
 pub use location::{Access, Bucket, Connect};

@@ -8,6 +8,7 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 const LOCATION_BYTES_MAX: usize = 1000;
@@ -31,7 +32,7 @@ pub struct Bucket<'a> {
 pub struct Access {
     pub connect: Connect,
     /// The file with the secret that encrypts backups.
-    pub key_file: Option<std::path::PathBuf>,
+    pub key_file: Option<PathBuf>,
 }
 
 impl Access {
@@ -65,6 +66,20 @@ pub(crate) fn normalize(text: &str) -> Result<String> {
     path.filter(|path| location.len() <= LOCATION_BYTES_MAX && Path::parse(path).is_ok()).map(|_| location.to_owned()).ok_or_else(|| {
         Error::Invalid("a location is an absolute folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; endpoints and credentials belong in the environment of the nodes".to_owned())
     })
+}
+
+/// Resolves the links in the part of `path` that exists.
+pub(crate) fn resolve(path: &std::path::Path) -> PathBuf {
+    let resolved =
+        path.ancestors().find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
+    resolved.unwrap_or(path.to_owned())
+}
+
+/// Returns whether one of two [normalized](normalize) locations contains the other.
+pub(crate) fn are_nested(a: &str, b: &str) -> bool {
+    let path =
+        |location: &str| if location.starts_with('/') { resolve(location.as_ref()) } else { location.into() };
+    path(a).starts_with(path(b)) || path(b).starts_with(path(a))
 }
 
 /// Connects to a [normalized](normalize) location. Sends no request, and creates no folder.

@@ -3,16 +3,15 @@
 //! A job writes its lock, and then reads the others. Of two jobs, at least one therefore sees the other: a prune spares
 //! what a locked backup needs, and every other job waits for a prune. Locks age by the store's clock.
 
-use crate::cipher::Cipher;
 use crate::control::Control;
 use crate::format::{FORMAT, Index, MARKER, Manifest, Marker, Name, Object, Settings};
 use crate::location::Access;
-use crate::scratch::Scratch;
-use crate::store::{self, Store, TRANSFER_BYTES};
+use crate::store::{self, Store};
+use crate::transfer::{Expected, Fetched};
 use crate::{Error, Result};
 use database::Shards;
 
-use model::{Digest, Reservation, SeriesKey, Share};
+use model::{Digest, SeriesKey};
 use object_store::{ObjectStoreExt, PutMode};
 use parking_lot::Mutex;
 use prost::Message;
@@ -20,15 +19,12 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::block::{Files, Reader};
 
 /// Interval at which a job writes its lock again.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
 /// Age at which the lock of a prune, and that of another job, is abandoned.
 const PRUNE_LOCK_AGE_MAX: Duration = Duration::from_secs(600);
 const LOCK_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Memory for the index of a block that is read.
-const CACHE_BYTES: u64 = 4 << 20;
 
 /// The content of a lock that its job has given up, but was not allowed to remove.
 const RELEASED: &[u8] = b"released";
@@ -75,13 +71,6 @@ impl Lock {
     }
 }
 
-/// A downloaded and verified block.
-pub(crate) struct Fetched {
-    pub reader: Reader,
-    pub transferred_bytes: u64,
-    _held: (Scratch, Reservation),
-}
-
 impl Repository {
     /// Opens the repository at a location, if there is one.
     pub fn open(
@@ -108,12 +97,7 @@ impl Repository {
                 )));
             }
             None => {
-                let key_check = secret.as_ref().map(|secret| Cipher::new(secret, MARKER).seal(None));
-                let marker = Marker {
-                    format: FORMAT,
-                    id: store.control.node.random() as u64,
-                    key_check: key_check.unwrap_or_default(),
-                };
+                let marker = Marker::new(MARKER, store.control.node.random() as u64, secret.as_deref());
                 let put = |mode| store.put_plain(MARKER, &store::encode(MARKER, &marker), mode);
                 // If this fails, another cluster came first, or the store has no conditional writes.
                 if put(PutMode::Create).is_err() && store.get_message::<Marker>(MARKER)?.is_none() {
@@ -128,21 +112,7 @@ impl Repository {
                 marker.format
             )));
         }
-        let fits = |secret: &Vec<u8>| {
-            let mut cipher = Cipher::new(secret, MARKER);
-            cipher.open(Some(&marker.key_check)).and_then(|_| cipher.open(None)).is_some()
-        };
-        let secret = match (marker.key_check.is_empty(), secret) {
-            (true, Some(_)) if mode != Mode::Read => {
-                Err("it is not encrypted, but `backup_key_file` is set; choose a new location")
-            }
-            (true, _) => Ok(None),
-            (false, None) => Err("it is encrypted; set `backup_key_file` on every node"),
-            (false, secret) => secret
-                .filter(fits)
-                .map(Some)
-                .ok_or("it is encrypted with another key than that in `backup_key_file`"),
-        };
+        let secret = marker.choose_secret(MARKER, secret, mode != Mode::Read);
         store.secret = secret.map_err(|why| store.denial(why))?;
         Ok(Some(Repository { store, id: marker.id, lock: Mutex::default() }))
     }
@@ -329,57 +299,15 @@ impl Repository {
         dir: &Path,
         node: &Shards,
     ) -> Result<Fetched> {
-        let result = self.download(name, object, key, dir, node);
+        self.renew()?;
+        let expected = Expected { bytes: object.bytes, digest: Some(object.digest()), key };
+        let result =
+            self.store.download(name, expected, dir, node).map_err(|error| self.isolate(name, error));
         if let Err(Error::Damaged { .. }) = result
             && let Err(error) = self.store.put_plain(&format!("{name}{DAMAGED}"), &[], PutMode::Overwrite)
         {
             tracing::warn!(%error, object = name, "cannot mark a damaged object; remove it, so that it is uploaded again");
         }
         result?.ok_or_else(|| self.store.damage(name, "is missing"))
-    }
-
-    fn download(
-        &self,
-        name: &str,
-        object: &Object,
-        key: SeriesKey,
-        dir: &Path,
-        node: &Shards,
-    ) -> Result<Option<Fetched>> {
-        self.renew()?;
-        let ledger = node.ledger();
-        let mut memory = ledger.charge(Share::Maintenance, object.bytes.min(TRANSFER_BYTES));
-        let (scratch, file) =
-            Scratch::create(&self.store.control.node, dir, object.bytes, node.disk_reserve_bytes())?;
-        let mut at = 0;
-        let append = |chunk: &[u8]| {
-            file.write_all_at(chunk, at)?;
-            at += chunk.len() as u64;
-            Ok(())
-        };
-        let Some(transferred_bytes) =
-            self.store.get(name, append).map_err(|error| self.isolate(name, error))?
-        else {
-            return Ok(None);
-        };
-        let mut verify = || {
-            let reader = Reader::open_as(
-                &Files::with_limits(scratch.vfs.clone(), CACHE_BYTES, Files::OPEN_MAX, ledger.clone()),
-                &scratch.path,
-            )?;
-            // Verification rebuilds the index.
-            memory.set(reader.cursor_bytes() as u64 + 128 * reader.meta().series);
-            reader.verify(key).map(|()| reader)
-        };
-        let reader = match verify() {
-            Err(storage::Error::Corrupt { offset, what, .. }) => {
-                return Err(self.store.damage(name, format!("is damaged at byte {offset}: {what}")));
-            }
-            reader => reader?,
-        };
-        if reader.meta().digest != Some(object.digest()) {
-            return Err(self.store.damage(name, "is damaged: its samples have another digest"));
-        }
-        Ok(Some(Fetched { reader, transferred_bytes, _held: (scratch, memory) }))
     }
 }

@@ -12,13 +12,14 @@ use crate::format::{Index, Name, Object};
 use crate::ranges::{self, WINDOW_MS};
 use crate::repository::Repository;
 use crate::scratch::Scratch;
-use crate::store::{CHUNK_BYTES, TRANSFER_BYTES};
+use crate::store::Store;
 use crate::{Error, Result};
 use cluster_core::backups::Totals;
 use database::Shards;
 use disk::OpenMode;
-use model::{Busy, Digest, Lane, Samples, SealedBlock, Shard, Share, TimeRange};
+use model::{Digest, Lane, Samples, SealedBlock, Shard, Share, TimeRange};
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::path::Path;
 use storage::block::{self, Builder, Header, Meta};
 
@@ -151,9 +152,8 @@ impl Saver<'_> {
             let mut blocks = self.save.shards.files().list(self.shard)?;
             blocks.retain(|block| range.hull(block.span) == range);
             if blocks.iter().map(|block| block.digest).sum::<Option<Digest>>() == Some(digest) {
-                let objects: Vec<Object> =
-                    blocks.iter().map(|block| self.copy(block)).collect::<Result<_>>()?;
-                self.objects.extend(objects);
+                let objects: Vec<_> = blocks.iter().map(|block| self.copy(block)).collect::<Result<_>>()?;
+                self.objects.extend(objects.into_iter().flatten());
                 return Ok(true);
             }
         }
@@ -166,51 +166,53 @@ impl Saver<'_> {
             Err(Error::Data(model::Error::Limit { .. })) if length >= ENCODED_MS_MIN => return Ok(false),
             meta => meta?,
         };
-        let Some(Meta { path, span, samples, digest, bytes, .. }) = meta else { return Ok(true) };
-        let scratch = Scratch { vfs: self.save.repository.store.control.node.vfs().clone(), path };
-        let file = scratch.vfs.open(&scratch.path, OpenMode::Read)?;
-        let object = Object::new(span, samples, digest.expect("BUG: a new block has no digest"));
-        let object = self.upload(object, &[bytes], |at, chunk| Ok(file.read_exact_at(chunk, at)?))?;
-        self.objects.push(object);
+        let object = meta.map(|meta| self.upload_scratch(meta)).transpose()?;
+        self.objects.extend(object);
         Ok(true)
     }
 
-    fn copy(&mut self, block: &SealedBlock) -> Result<Object> {
-        let (files, shard) = (self.save.shards.files(), self.shard);
+    /// Uploads the samples of a local block, unless it is a stub whose samples are all deleted.
+    fn copy(&mut self, block: &SealedBlock) -> Result<Option<Object>> {
+        let Save { shards, scratch, repository, .. } = self.save;
+        let shard = self.shard;
         let object = Object::new(block.span, block.samples, block.digest.unwrap_or_default());
-        // The engine verifies only whole pages and a whole tail.
-        self.upload(object, &[block.tail_at(), block.bytes], |at, chunk| {
-            Ok(files.read(shard, block.id, at, chunk)?)
-        })
+        let stub = shards.engine().stubs_of(shard).into_iter().find(|stub| stub.id == block.id);
+        let Some(stub) = stub else {
+            return self
+                .upload(object, |store, name| store.upload_block(name, shards, shard, block))
+                .map(Some);
+        };
+        if let Some(stored) = self.stored.get(&object.digest()) {
+            return Ok(Some(*stored));
+        }
+
+        // A backup must not depend on the cold tier.
+        let control = &repository.store.control;
+        control.node.vfs().create_dir_all(scratch)?;
+        let meta = shards.engine().export_stub(&stub, scratch, &mut || control.check().is_ok())?;
+        meta.map(|meta| self.upload_scratch(meta)).transpose()
     }
 
-    /// Uploads a file unless the location has its samples. The file is read in chunks up to the first of `ends`, and from
-    /// there to the second at once. `read` returns `false` if the file is gone.
-    fn upload(
-        &mut self,
-        object: Object,
-        ends: &[u64],
-        read: impl Fn(u64, &mut [u8]) -> Result<bool>,
-    ) -> Result<Object> {
-        if self.stored.contains_key(&object.digest()) {
-            return Ok(object);
+    /// Uploads a temporary block, and removes it.
+    fn upload_scratch(&mut self, Meta { path, span, samples, digest, bytes, .. }: Meta) -> Result<Object> {
+        let Save { shards, repository, .. } = self.save;
+        let scratch = Scratch { vfs: repository.store.control.node.vfs().clone(), path };
+        let file = scratch.vfs.open(&scratch.path, OpenMode::Read)?;
+        let read = |at, chunk: &mut [u8]| Ok(file.read_exact_at(chunk, at)?);
+
+        let object = Object::new(span, samples, digest.expect("BUG: a new block has no digest"));
+        self.upload(object, |store, name| store.upload(name, shards, &[bytes], read))
+    }
+
+    /// Calls `put` with the name of an object, unless the location has its samples.
+    fn upload(&mut self, object: Object, put: impl FnOnce(&Store, &str) -> Result<u64>) -> Result<Object> {
+        let Save { repository, name, .. } = self.save;
+        if let Entry::Vacant(entry) = self.stored.entry(object.digest()) {
+            repository.renew()?;
+            self.totals.transferred_bytes +=
+                put(&repository.store, &name.block(self.shard.0.into(), &object))?;
+            entry.insert(object);
         }
-        let Save { repository, name, shards, .. } = self.save;
-        repository.renew()?;
-        let bounds: Vec<u64> = (0..ends[0]).step_by(CHUNK_BYTES).chain(ends.iter().copied()).collect();
-        let _memory = shards.ledger().charge(Share::Maintenance, TRANSFER_BYTES.min(3 * ends[0]));
-        let chunks = bounds.array_windows().map(|[from, to]| {
-            let mut chunk = vec![0; (to - from) as usize];
-            // A merge or a deletion has replaced the block.
-            if read(*from, &mut chunk)? {
-                Ok(chunk)
-            } else {
-                Err(model::Error::Busy(Busy::Maintenance).into())
-            }
-        });
-        self.totals.transferred_bytes +=
-            repository.store.put(&name.block(self.shard.0.into(), &object), ends[0], chunks)?;
-        self.stored.insert(object.digest(), object);
         Ok(object)
     }
 

@@ -1,10 +1,13 @@
 //! Reads a set of snapshots of one cluster. Each is opened as an engine of its own, which applies its own deletions.
 
+use crate::cold;
 use crate::control::{Control, shorten};
+use crate::location::Access;
 use crate::ranges::{self, WINDOW_MS};
 use crate::restore::{Filter, Writer};
 use crate::{Error, Result};
 use cluster_core::backups::Totals;
+use cluster_node::Node;
 use database::Shards;
 use database::namespace::Description;
 use disk::RealVfs;
@@ -65,6 +68,14 @@ impl Snapshots {
             ))),
             None => Ok(Snapshots(all)),
         }
+    }
+
+    /// Lets the snapshots read the objects of their cold blocks.
+    pub fn connect(self, access: &Access, node: &Arc<Node>) -> Result<Snapshots> {
+        for Snapshot { engine, .. } in &self.0 {
+            cold::connect(engine, access, Arc::new(Arc::downgrade(node)))?;
+        }
+        Ok(self)
     }
 
     pub fn shards(&self) -> u32 {

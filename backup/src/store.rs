@@ -177,8 +177,8 @@ impl Store {
     }
 
     pub fn get_message<T: Message + Default>(&self, name: &str) -> Result<Option<T>> {
-        let (mut bytes, damage) =
-            (name.as_bytes().to_vec(), || self.damage(name, "is damaged: it fails its checksum"));
+        let mut bytes = Vec::new();
+        let damage = || self.damage(name, "is damaged: it fails its checksum");
         let append = |chunk: &[u8]| {
             bytes.extend_from_slice(chunk);
             if bytes.len() > MESSAGE_BYTES_MAX { Err(damage()) } else { Ok(()) }
@@ -186,9 +186,7 @@ impl Store {
         if self.get(name, append)?.is_none() {
             return Ok(None);
         }
-        let checked =
-            bytes.split_last_chunk().filter(|(body, sum)| crc32fast::hash(body).to_le_bytes() == **sum);
-        checked.and_then(|(body, _)| T::decode(body.get(name.len()..)?).ok()).map(Some).ok_or_else(damage)
+        decode(name, &bytes).map(Some).ok_or_else(damage)
     }
 
     /// Returns all objects below a folder.
@@ -224,8 +222,17 @@ pub(crate) fn encode(name: &str, message: &impl Message) -> Vec<u8> {
     bytes
 }
 
+/// Reverses [`encode`].
+pub(crate) fn decode<T: Message + Default>(name: &str, bytes: &[u8]) -> Option<T> {
+    let (body, checksum) = bytes.split_last_chunk()?;
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(name.as_bytes());
+    hasher.update(body);
+    T::decode(body).ok().filter(|_| hasher.finalize().to_le_bytes() == *checksum)
+}
+
 /// Returns the message of an error with its innermost cause, such as a refused connection.
-fn with_cause(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_cause(error: &dyn std::error::Error) -> String {
     let (text, cause) =
         (error.to_string(), std::iter::successors(error.source(), |cause| cause.source()).last());
     match cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {

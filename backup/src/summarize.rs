@@ -2,8 +2,8 @@
 
 use crate::Result;
 use crate::format::Object;
-use crate::repository::Fetched;
 use crate::restore::Writer;
+use crate::transfer::Fetched;
 use model::downsample::{self, DAY_MS};
 use model::{Labels, Samples, Share, TimeRange, dedup, merge, namespace};
 use std::collections::BTreeMap;

@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod check;
 mod cluster;
+mod cold;
 mod csv;
 mod deletion;
 mod demo;
@@ -82,6 +83,9 @@ pub enum Command {
     /// Back up the cluster to a folder or an object store, and restore it.
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Move old blocks to a bucket or a folder, where queries still read them. See docs/operate/cold.md.
+    #[command(subcommand)]
+    Cold(cold::Command),
     /// Copy history from a server or from Prometheus's files to any remote write server, and compare it. See docs/start/migrate.md.
     Import(Box<import::Options>),
     /// Write generated metrics to any remote write server, measure it, and check the values. See docs/benchmarks.md.
@@ -131,6 +135,7 @@ pub fn run(command: Command, services: &import::Services) -> anyhow::Result<Exit
         Command::Bench(options) => bench::run(&options),
         Command::Ns(command) => ns::run(command),
         Command::Backup(command) => backup::run(command),
+        Command::Cold(command) => cold::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
         Command::Snapshots(command) => snapshot::manage(command),
         Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {

@@ -102,10 +102,19 @@ fn print_explanation(data: &Value, output: QueryOutput) -> anyhow::Result<()> {
         vec![format!("{:.1} ms", part.seconds * 1000.0), series, samples, table::bytes(part.bytes), expr]
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    match output {
-        QueryOutput::Csv => csv::print(&["seconds", "series", "samples", "bytes", "depth", "part"], &rows),
-        _ => Ok(table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?),
+    if output == QueryOutput::Csv {
+        return csv::print(&["seconds", "series", "samples", "bytes", "depth", "part"], &rows);
     }
+
+    table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?;
+    if let Some((requests, bytes)) = root.cold_requests.zip(root.cold_bytes) {
+        println!(
+            "\ncold tier: {} in {}",
+            table::bytes(bytes),
+            table::counted(requests, "request", "requests")
+        );
+    }
+    Ok(())
 }
 
 /// Appends `part` and its descendants to `parts`, each with its depth.

@@ -72,8 +72,18 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let backups =
         cluster.iter().map(|cluster| &cluster.backups).filter(|all| **all != api::Backups::default());
     rows.extend(backups.map(|backups| ("backup", crate::backup::last(backups))));
+    rows.extend(
+        cluster
+            .iter()
+            .flat_map(|cluster| &cluster.cold)
+            .map(|tier| ("cold tier", crate::cold::summary(tier))),
+    );
     if let Some(storage) = node.storage {
-        let blocks = format!("{} ({})", storage.blocks, table::bytes(storage.block_bytes));
+        let cold = match storage.cold_bytes {
+            0 => String::new(),
+            bytes => format!(" on this node, {} in the cold tier", table::bytes(bytes)),
+        };
+        let blocks = format!("{} ({}{cold})", storage.blocks, table::bytes(storage.block_bytes));
         rows.extend([
             ("series", format!("{} in memory", storage.series)),
             ("samples", format!("{} in memory, {} in blocks", storage.head_samples, storage.block_samples)),

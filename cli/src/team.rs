@@ -66,11 +66,15 @@ fn summary(status: &api::Problems) -> String {
 fn render(settings: &api::Namespace, usage: &api::NamespaceUsage) -> String {
     let limits = Vec::from_iter(usage.limits.iter().map(|(name, max)| format!("{name}={max}")));
     let of_max = usage.series_max.map_or_else(String::new, |max| format!(" of {max}"));
+    let cold = match usage.cold_bytes {
+        0 => String::new(),
+        bytes => format!(", of which {} in the cold tier", table::bytes(bytes)),
+    };
     let rows = [
         ("retention", settings.retention.clone()),
         ("limits", if limits.is_empty() { "none".to_owned() } else { limits.join(", ") }),
         ("series", format!("{}{of_max} active", usage.active_series)),
-        ("size", table::bytes(usage.bytes)),
+        ("size", format!("{}{cold}", table::bytes(usage.bytes))),
         ("samples", format!("{} received, {} rejected", usage.samples, usage.rejected_samples)),
         ("requests", format!("{} throttled", usage.refused_requests)),
         ("queries", format!("{} in {:.1}s", usage.queries, usage.query_seconds)),

@@ -16,19 +16,25 @@ pub fn namespaces(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return print_json(&data);
     }
+    let all: Vec<api::NamespaceUsage> = read(&data)?;
+    let mut header =
+        vec!["NAMESPACE", "SERIES", "SIZE", "SAMPLES", "REJECTED", "THROTTLED", "QUERIES", "QUERY TIME"];
+    if all.iter().any(|one| one.cold_bytes + one.cold_requests > 0) {
+        header.extend(["COLD SIZE", "COLD REQUESTS", "COLD READ"]);
+    }
+
     let row = |one: api::NamespaceUsage| {
         let limit = one.series_max.map_or_else(String::new, |max| format!(" of {max}"));
         let counts = [one.samples, one.rejected_samples, one.refused_requests, one.queries];
         let start = [one.name, format!("{}{limit}", one.active_series), bytes(one.bytes)];
-        start
+        let cold = [bytes(one.cold_bytes), one.cold_requests.to_string(), bytes(one.cold_read_bytes)];
+        let cells = start
             .into_iter()
             .chain(counts.map(|count| count.to_string()))
-            .chain([seconds(one.query_seconds)])
-            .collect()
+            .chain([seconds(one.query_seconds)]);
+        cells.chain(cold).take(header.len()).collect()
     };
-    let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
-    let header = ["NAMESPACE", "SERIES", "SIZE", "SAMPLES", "REJECTED", "THROTTLED", "QUERIES", "QUERY TIME"];
-    Ok(table::print(&header, &rows)?)
+    Ok(table::print(&header, &Vec::from_iter(all.into_iter().map(row)))?)
 }
 
 /// Returns the command that previews a suggested rollup.

@@ -3,7 +3,9 @@
 //! Every problem is derived from the current state, so none can outlive its cause.
 
 use crate::database::Database;
+use crate::resources::Settings;
 use api::{Problem, ProblemKind};
+use cluster_core::cold::Cold;
 use cluster_core::safety;
 use cluster_core::view::View;
 use model::Replica;
@@ -17,6 +19,7 @@ impl Database {
         let messages = [
             (ProblemKind::ReadOnly, self.env.engine.read_only()),
             (ProblemKind::Gap, safety::gaps(&view)),
+            (ProblemKind::ColdObjectLost, view.details.cold.as_ref().and_then(Cold::describe_faults)),
             (ProblemKind::WorkRestarted, self.env.resources.supervisor.message()),
         ];
         let messages =
@@ -31,6 +34,7 @@ impl Database {
             self.retention.metadata_limit(),
             self.local.missing_settings(),
             open_nodes(&view),
+            suspended_size_limit(&self.env.settings(), &view),
         ];
         let several = [
             self.retention.hidden_data(),
@@ -69,5 +73,13 @@ fn open_nodes(view: &View) -> Option<Problem> {
             format!("{open} of {all} nodes serve all data without credentials, unlike the others"),
             "`sarsen cluster nodes` names them: restart them with --web-config-file",
         )
+    })
+}
+
+fn suspended_size_limit(settings: &Settings, view: &View) -> Option<Problem> {
+    (settings.configured_size_limit(view).is_some() && view.has_cold_blocks()).then(|| {
+        let cause = "`retention_bytes` removes nothing, because the oldest blocks are in the cold tier";
+        let fix = "remove the setting, and limit the local size with `sarsen cold set --after`";
+        Problem::new(ProblemKind::ConfigurationIgnored, cause, fix).with_reason("retention_bytes")
     })
 }

@@ -79,9 +79,11 @@ impl Reply {
     pub fn failed(protocol: impl Into<Option<Protocol>>, error: &Error) -> Reply {
         let (status, retry_after_s) = match error {
             Error::Busy(cause) => (503, Some(cause.retry_after_s())),
-            Error::ReadOnly { .. } | Error::Unavailable { .. } | Error::Io { .. } | Error::Canceled => {
-                (503, Some(RETRY_AFTER_S))
-            }
+            Error::ReadOnly { .. }
+            | Error::Unavailable { .. }
+            | Error::Io { .. }
+            | Error::Cold { .. }
+            | Error::Canceled => (503, Some(RETRY_AFTER_S)),
             Error::Corrupt { .. } => (500, None),
             Error::Limit { .. } | Error::SeriesRejected(_) => (400, None),
         };

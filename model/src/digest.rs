@@ -2,7 +2,7 @@
 
 use crate::{Histogram, Samples, SeriesId};
 use std::fmt;
-use std::ops::{Add, AddAssign};
+use std::ops::{Add, AddAssign, Sub};
 
 /// A 128-bit hash of a set of samples: the sum of the hashes of all (series, timestamp, start timestamp, value) tuples.
 ///
@@ -23,6 +23,14 @@ impl Add for Digest {
     #[inline]
     fn add(self, other: Digest) -> Digest {
         Digest(self.0.wrapping_add(other.0))
+    }
+}
+
+impl Sub for Digest {
+    type Output = Digest;
+
+    fn sub(self, other: Digest) -> Digest {
+        Digest(self.0.wrapping_sub(other.0))
     }
 }
 

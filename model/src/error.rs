@@ -1,6 +1,6 @@
 //! Errors of sinks, sources and replicas, classified by how a caller can react.
 
-use crate::{RejectReason, Rejection};
+use crate::{RejectReason, Rejection, Shard, TimeRange};
 use resources::memory::{self, Denied};
 use std::path::PathBuf;
 
@@ -60,6 +60,15 @@ pub enum Error {
         /// The operating system's message.
         message: String,
     },
+    /// Values that are in a bucket cannot be read. No replica is damaged.
+    #[error("{what}; see `sarsen cold status`")]
+    Cold {
+        /// The affected shard, or `None` if the whole bucket is unavailable.
+        shard: Option<Shard>,
+        /// A range that contains the affected samples of the series that was read.
+        range: TimeRange,
+        what: String,
+    },
     /// The request was canceled by a client disconnect, a deadline or a shutdown.
     #[error("canceled")]
     Canceled,
@@ -77,6 +86,9 @@ impl From<Denied> for Error {
 
 /// Placeholder key for a limit that is not configurable.
 pub const FIXED: &str = "(fixed)";
+
+/// The key of the limit of the bytes that a query fetches from a bucket.
+pub const COLD_BYTES_KEY: &str = "limits.query_cold_bytes_max";
 
 /// Returns the advice shown in a limit error for this configuration key.
 pub fn limit_advice(key: &str) -> String {

@@ -24,6 +24,9 @@ impl From<SeriesId> for u128 {
 }
 
 impl SeriesId {
+    /// Stands for the series that a list of digests leaves out.
+    pub const OMITTED: SeriesId = SeriesId(0);
+
     /// Returns the series' shard. It is the top bits of the id, so that a shard can later be split in two.
     ///
     /// `shards` must be a power of two, at most 65,536.

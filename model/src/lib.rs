@@ -55,7 +55,7 @@ pub use metadata::{Metadata, MetricType};
 pub use replica::{
     Arrival, BlockPage, Damage, Forgotten, Holding, Occupancy, Recovery, Replica, SeriesLoad, SnapshotTotals,
 };
-pub use resources::memory::{Account, Denied, Ledger, Pressure, Reservation, Share};
+pub use resources::memory::{Account, ColdReads, Denied, Ledger, Pressure, Reservation, Share};
 pub use sealed::{BLOCK_PAGE, Import, SealedBlock, SealedBlocks};
 pub use shards::ShardSet;
 pub use sink::{

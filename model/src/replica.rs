@@ -64,6 +64,22 @@ pub trait Replica: Sink + Source {
     /// `range`.
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error>;
 
+    /// Returns the digest of the cold blocks in `range` if it is known, and otherwise that of no samples.
+    fn cold_digest(&self, _shard: Shard, _range: TimeRange) -> Digest {
+        Digest::default()
+    }
+
+    /// Like [`Replica::series_digests`], for a comparison with a replica whose [`Replica::cold_digest`] is `cold`. If the
+    /// own one is equal, the series that have only cold samples are summed under [`SeriesId::OMITTED`], and are not read.
+    fn series_digests_beside(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        _cold: Digest,
+    ) -> Result<Vec<(SeriesId, Digest)>, Error> {
+        self.series_digests(shard, range)
+    }
+
     /// Appends the samples in `range` of `series`, which must be sorted by id, to `into`, with their labels marked as
     /// `checked`. Skips series without such samples, and stops when `into` has about `bytes_max` bytes. Returns the
     /// first id that remains to be exported.

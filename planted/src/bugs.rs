@@ -110,6 +110,9 @@ bugs! {
     RejectBelowLimit,
     IgnoreLimitInCluster,
     ReportFalseGap,
+    DropBeforeProof,
+    DeleteObjectInUse,
+    ForkOwnsObjects,
 
     // The storage
     TrustSender,

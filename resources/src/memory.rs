@@ -168,6 +168,7 @@ impl Ledger {
             owner,
             used: AtomicU64::new(0),
             is_responding: AtomicBool::new(false),
+            cold: Mutex::default(),
             end: OnceLock::new(),
             waker: Mutex::new(None),
         });
@@ -240,6 +241,13 @@ pub struct Account {
     kept: Arc<Mutex<Reservation>>,
 }
 
+/// The requests to the bucket of the cold tier that one node has made for an account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ColdReads {
+    pub requests: u64,
+    pub bytes: u64,
+}
+
 #[derive(Debug)]
 struct Balance {
     ledger: Ledger,
@@ -247,6 +255,7 @@ struct Balance {
     owner: Option<Owner>,
     used: AtomicU64,
     is_responding: AtomicBool,
+    cold: Mutex<ColdReads>,
     /// The reason why the request must stop.
     end: OnceLock<Denied>,
     waker: Mutex<Option<Waker>>,
@@ -316,6 +325,20 @@ impl Account {
 
     pub fn used(&self) -> u64 {
         self.balance.used.load(Relaxed)
+    }
+
+    pub fn share(&self) -> Share {
+        self.balance.share
+    }
+
+    pub fn cold_reads(&self) -> ColdReads {
+        *lock(&self.balance.cold)
+    }
+
+    pub fn count_cold_reads(&self, more: ColdReads) {
+        let mut all = lock(&self.balance.cold);
+        all.requests += more.requests;
+        all.bytes += more.bytes;
     }
 
     /// Fails if the request holds more than a quarter of what it may. Call this before slow work that is likely to be

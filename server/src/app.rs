@@ -111,6 +111,7 @@ pub struct App {
     pub(crate) rule_failures: parking_lot::Mutex<Failures>,
     /// Set just before the database is open.
     pub backups: OnceLock<Arc<backup::Service>>,
+    pub cold: OnceLock<Arc<backup::cold::Tier>>,
 }
 
 impl App {
@@ -165,6 +166,7 @@ impl App {
             ruler: OnceLock::new(),
             rule_failures: Default::default(),
             backups: OnceLock::new(),
+            cold: OnceLock::new(),
             config,
         }
     }
@@ -286,6 +288,7 @@ impl App {
             resources: &self.resources,
             database: self.opened(),
             overview: &self.overview,
+            cold_traffic: self.cold.get().map(|tier| tier.traffic()).unwrap_or_default(),
         })
     }
 }
@@ -329,6 +332,8 @@ fn settings(config: &Config, ledger: &Ledger) -> Settings {
         write_timeout: limits.write_timeout,
         query_timeout: limits.query_timeout,
         query_fetch_bytes_max: limits.query_fetch_bytes_max.0,
+        query_cold_bytes_max: limits.query_cold_bytes_max.0,
+        cold_cache_bytes_max: limits.cold_cache_bytes_max.0,
         lookup_names_max: count(limits.lookup_names_max),
         series_created_rate_max: limits.series_created_rate_max,
         series_created_burst_max: limits.series_created_burst_max,

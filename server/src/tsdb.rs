@@ -1,5 +1,7 @@
 //! `sarsen tsdb …`: inspects the data of a running node or of an offline data directory.
 
+mod cold;
+
 use crate::args::{Offline, TsdbCommand};
 use crate::config::Config;
 use crate::http::json::put_float;
@@ -55,6 +57,7 @@ fn dump(data: &Offline, name: &str, selector: Option<&str>, range: TimeRange) ->
         None => vec![Matcher::new(model::labels::METRIC_NAME, MatchOp::Matches, ".*")?],
     };
     let engine = open(&data.data_dir)?;
+    cold::connect(&engine)?;
     let set = engine.select(&Selection {
         matchers: namespace::confine(name, &matchers),
         range,

@@ -27,6 +27,8 @@ pub(crate) const SCRUB_FILE: &str = "scrub";
 pub(crate) const SUMMARIZED_FILE: &str = "summarized";
 /// The cache of the pages of cold objects.
 pub(crate) const COLD_CACHE_FILE: &str = "cold-cache";
+/// The locations of cold objects.
+pub(crate) const COLD_LOCATIONS_FILE: &str = "cold-locations";
 /// The log of exemplars.
 pub(crate) const EXEMPLARS_FOLDER: &str = "exemplars";
 /// The blocks that were taken out of use.
@@ -120,7 +122,7 @@ impl Directory {
 }
 
 /// Formats an amount of disk space for a message.
-pub(crate) fn print_size(bytes: u64) -> String {
+pub fn print_size(bytes: u64) -> String {
     match [(30, "GiB"), (20, "MiB")].into_iter().find(|(shift, _)| bytes >> shift > 0) {
         Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift)),
         None => format!("{bytes} bytes"),

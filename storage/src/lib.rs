@@ -25,10 +25,11 @@ mod shard;
 mod wal;
 
 pub use ::block::{self, Error, Result, codec};
+pub use directory::print_size;
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Explosion, Growth, KeptSnapshot, Loss, Lowered,
     LoweredLimits, Maintained, NamespaceOptions, NamespaceRefusal, Options, PastDeletions, Progress, Removal,
-    ScrubProgress, SeriesLimit, Snapshot, Stats, Stub, Usage, describe_snapshots, pace,
+    Ripe, ScrubProgress, SeriesLimit, Snapshot, Stats, Stub, Usage, describe_snapshots, pace,
 };
 pub use identity::Identity;
 

@@ -12,6 +12,7 @@ pub mod distance;
 pub mod expressions;
 pub mod faulty_disk;
 pub mod files;
+pub mod gateway;
 pub mod grpc;
 pub mod load;
 pub mod log;

@@ -5,11 +5,12 @@ mod restoring;
 use crate::control::{Control, shorten};
 use crate::format::{Manifest, Name, Object, Settings};
 use crate::prune::{self, Policy};
-use crate::repository::{Fetched, Lock, Mode, Repository};
+use crate::repository::{Lock, Mode, Repository};
 use crate::restore::Writer;
 use crate::save::Save;
 use crate::service::Service;
 use crate::snapshots::Snapshots;
+use crate::transfer::Fetched;
 use crate::{Error, Result, lineage, settings, summarize};
 use cluster_core::Feature;
 use cluster_core::backups::{Event, Job, RESTARTS_MAX, ShardDone, Stage, Task, Totals};
@@ -177,7 +178,8 @@ impl Worker {
     fn open(&self, job: &Job) -> Result<Option<Opened>> {
         let (control, access) = (&self.control, &self.service.parts.access);
         if let Some(restore) = job.restore.as_ref().filter(|_| job.location.is_empty()) {
-            return Ok(Some(Opened::Snapshots(Snapshots::open(&restore.snapshots, &self.shards.ledger())?)));
+            let snapshots = Snapshots::open(&restore.snapshots, &self.shards.ledger())?;
+            return Ok(Some(Opened::Snapshots(snapshots.connect(access, &control.node)?)));
         }
         let (creates, lock) = (job.task() == Task::Create, lock_of(job));
         let is_first = job.stage() == Stage::Preparing;

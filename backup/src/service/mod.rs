@@ -27,6 +27,7 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for the jobs to stop with the node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const NOT_TRIED: &str = "has not tried the location: it is down, slow, or of an earlier release";
 const INTERVAL_MS_MIN: i64 = 1_000;
 const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 
@@ -223,11 +224,11 @@ impl Service {
         if job.task() == Task::Create { name.to_string() } else { String::new() }
     }
 
-    fn control(&self) -> Arc<Control> {
+    pub(crate) fn control(&self) -> Arc<Control> {
         Arc::new(Control::new(self.parts.cluster.clone(), self.parts.stopped.clone(), 0, None))
     }
 
-    fn catch_up(&self) -> Result<()> {
+    pub(crate) fn catch_up(&self) -> Result<()> {
         Ok(self.control().wait(self.parts.cluster.catch_up())??)
     }
 

@@ -1,12 +1,12 @@
 //! Tries a location from every node, before backups are written to it.
 
-use super::Service;
+use super::{NOT_TRIED, Service};
 use crate::repository::{Lock, Mode, Repository};
 use crate::{Error, Result, lineage, location};
 use api::Presence;
 use cluster_node::Subject;
 use prost::Message;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Timeout for a node to try a location.
 const TIMEOUT_MS: u64 = 5_000;
@@ -21,13 +21,6 @@ struct Probe {
     repository: u64,
     #[prost(string, optional, tag = "3")]
     error: Option<String>,
-}
-
-/// Resolves the links in the part of `path` that exists.
-fn resolve(path: &Path) -> PathBuf {
-    let resolved =
-        path.ancestors().find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
-    resolved.unwrap_or(path.to_owned())
 }
 
 impl Service {
@@ -83,8 +76,15 @@ impl Service {
         let location = self.location(given)?;
         let own = self.parts.cluster.address();
         let mut warnings = Vec::new();
+        let view = self.parts.cluster.view();
+        if let Some(cold) = view.details.cold.as_ref().and_then(|cold| cold.current())
+            && location::are_nested(&location, &cold.location)
+        {
+            let cold = &cold.location;
+            warnings.push(format!("{location} overlaps the cold tier at {cold}, and would be lost with it; choose another location"));
+        }
         if location.starts_with('/') {
-            let [folder, scratch] = [Path::new(&location), &self.parts.scratch].map(resolve);
+            let [folder, scratch] = [Path::new(&location), &self.parts.scratch].map(location::resolve);
             let advice = format!(
                 "{location} is in the data directory, and would be lost with it; choose a folder on another disk"
             );
@@ -107,12 +107,15 @@ impl Service {
             .expect("BUG: no repository was created");
         warnings.extend(self.try_write(&repository).err().map(|error| format!("{own}: {error}")));
         for (other, probe) in self.ask_others(&location)? {
-            warnings.push(match probe {
-None => format!("{other} has not tried the location: it is down, slow, or of an earlier release"),
-Some(Probe { error: Some(error), .. }) => format!("{other}: {error}"),
-Some(probe) if probe.repository == repository.id => continue,
-Some(_) => format!("{location} is not shared with {other}, so the backups are on the machine of {own}, and stop while it is down"),
-});
+            let warning = match probe {
+                None => format!("{other} {NOT_TRIED}"),
+                Some(Probe { error: Some(error), .. }) => format!("{other}: {error}"),
+                Some(probe) if probe.repository == repository.id => continue,
+                Some(_) => format!(
+                    "{location} is not shared with {other}, so the backups are on the machine of {own}, and stop while it is down"
+                ),
+            };
+            warnings.push(warning);
         }
         Ok((location, warnings))
     }

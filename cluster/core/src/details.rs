@@ -40,6 +40,9 @@ pub struct Details {
     /// `None` until the first gap. Needs [`crate::Feature::Gaps`].
     #[prost(message, optional, tag = "16")]
     pub gaps: Option<crate::gaps::Gaps>,
+    /// `None` until the cold tier is first set. Needs [`crate::Feature::Cold`].
+    #[prost(message, optional, tag = "17")]
+    pub cold: Option<crate::cold::Cold>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -22,11 +22,12 @@ pub enum Feature {
     Gaps,
     /// Requests of repair that have an id, or ask for sums.
     RepairSums,
+    Cold,
 }
 
 impl Feature {
     /// Highest feature version that this binary supports.
-    pub const VERSION_MAX: u32 = 8;
+    pub const VERSION_MAX: u32 = 9;
 
     pub fn version(self) -> u32 {
         match self {
@@ -42,6 +43,7 @@ impl Feature {
             Feature::ImportsDuringBackups | Feature::Gaps => 7,
             // Released in 0.4.0.
             Feature::RepairSums => 8,
+            Feature::Cold => 9,
         }
     }
 }

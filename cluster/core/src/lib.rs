@@ -3,6 +3,7 @@
 
 pub mod advice;
 pub mod backups;
+pub mod cold;
 pub mod details;
 pub mod duties;
 pub mod expiry;

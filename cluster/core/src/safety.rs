@@ -3,6 +3,7 @@
 //! A replica counts while its peers' writes reach it and it accepts them ([`crate::health`]). Every verdict and count
 //! in the status and the metrics comes from [`copies`].
 
+use crate::cold::Cold;
 use crate::health::Problem;
 use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
@@ -245,10 +246,13 @@ fn describe(view: &View, is: impl Fn(Problem) -> bool) -> Option<String> {
 pub fn assess(view: &View) -> (Safety, String) {
     let copies = copies(view);
     let problem = outage(view, &copies).or_else(|| Some((Safety::Degraded, degradation(view, &copies)?)));
-    match (gaps(view), problem) {
+    let faults = view.details.cold.as_ref().and_then(Cold::describe_faults);
+    let losses =
+        [gaps(view), faults].into_iter().flatten().reduce(|all, more| format!("{all}. Also, {more}"));
+    match (losses, problem) {
         (None, problem) => problem.unwrap_or_else(|| tolerance(view, &copies)),
-        (Some(gaps), None) => (Safety::Degraded, gaps),
-        (Some(gaps), Some((safety, text))) => (safety, format!("{gaps}. Apart from that, {text}")),
+        (Some(losses), None) => (Safety::Degraded, losses),
+        (Some(losses), Some((safety, text))) => (safety, format!("{losses}. Apart from that, {text}")),
     }
 }
 

@@ -284,6 +284,11 @@ impl View {
         (0..self.shards()).any(|shard| self.placement.holding(Shard(shard as u16)).contains(&self.me))
     }
 
+    /// Returns whether replicas may have blocks whose values are in the cold tier.
+    pub fn has_cold_blocks(&self) -> bool {
+        self.details.cold.as_ref().is_some_and(crate::cold::Cold::is_in_use)
+    }
+
     /// Returns this node's part in a shard.
     pub fn holding(&self, shard: Shard) -> Holding {
         let own = self.placement.replicas(shard).iter().find(|replica| replica.node == self.me);

@@ -26,6 +26,7 @@ pub enum Subject {
     Pages = 0xfa,
     Arrivals = 0xf9,
     Requests = 0xf8,
+    Cold = 0xf7,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.

@@ -26,6 +26,8 @@ const COUNTED_MAX: usize = 10_000;
 const COUNT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 /// The last time that a record names. Later ones stand for an open end.
 const YEAR_9999_MS: i64 = 253_370_764_800_000;
+const SELECTORS_REMAIN: &str = "the samples are removed, but the selectors stay in cluster/raft until every node has \
+    applied the deletion; start or remove the nodes that are down";
 const HELPERS_REMAIN: &str = "the series are deleted, but some helper series of deltas may remain; \
     delete `{__name__=~\"sarsen_delta_.+\",metric=\"NAME\"}`, which restarts the totals of that metric";
 
@@ -193,11 +195,15 @@ impl Deletions {
         Ok(warnings)
     }
 
-    /// Reclaims the disk space of deleted samples on this node now. Returns whether the selectors have also left the
-    /// Raft log, which keeps them until every node has applied the deletion.
-    pub async fn clean_tombstones(&self) -> Result<bool, Error> {
+    /// Reclaims the disk space of deleted samples on this node now. Returns warnings if the Raft log or the cold tier
+    /// still has something of them.
+    pub async fn clean_tombstones(&self) -> Result<Vec<String>, Error> {
         self.env.with_engine(|engine| engine.clean(&mut || true)).await?;
-        Ok(self.env.cluster.await_deletions_erased().await)
+        let mut warnings = Vec::from_iter(self.env.clean_cold_objects().await?);
+        if !self.env.cluster.await_deletions_erased().await {
+            warnings.push(SELECTORS_REMAIN.to_owned());
+        }
+        Ok(warnings)
     }
 }
 

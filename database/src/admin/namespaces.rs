@@ -9,6 +9,7 @@ use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tie
 use crate::read::{Queries, Reader, survey};
 use crate::resources::{Environment, Scope};
 use cluster_core::Feature;
+use cluster_core::details::DOWNSAMPLE;
 use cluster_core::details::{CLUSTER, DetailsPatch};
 use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
@@ -96,6 +97,18 @@ impl Namespaces {
         answer.warnings.extend(
             updates.iter().filter(has_lifetimes).flat_map(|one| rollups::retention_warnings(&one.after)),
         );
+        let has_new_tiers = |one: &Update| {
+            one.differences.iter().any(|one| one.setting == DOWNSAMPLE)
+                && one.change.details.set.contains_key(DOWNSAMPLE)
+        };
+        if let Some(cold) =
+            view.details.cold.as_ref().filter(|cold| cold.is_in_use() && updates.iter().any(has_new_tiers))
+        {
+            let size = storage::print_size(cold.bytes_in_use());
+            answer
+                .warnings
+                .push(format!("to make the summaries, each copy reads up to {size} from the cold tier"));
+        }
         answer.changes = updates.iter().flat_map(|one| one.differences.clone()).collect();
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
         if !dry_run && (!answer.changes.is_empty() || !answer.created.is_empty() || command_id.is_some()) {

@@ -53,6 +53,11 @@ impl Shards {
         }
     }
 
+    /// Returns the digest of the local rows in `range`.
+    pub fn local_digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {
+        self.engine.digest(shard, range)
+    }
+
     /// Selects all series that may have rows in `range`. The set has warnings if rows may be missing.
     pub fn select(
         &self,
@@ -126,6 +131,11 @@ impl Shards {
             account: Default::default(),
         };
         Ok(self.engine.label_values(label, &query)?.items)
+    }
+
+    /// Returns the local engine, for the exchange of its blocks with those of the cold tier.
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
     }
 
     /// Returns the local block files. One may stand in for a majority only if its digest proves that.

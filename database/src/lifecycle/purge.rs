@@ -91,6 +91,10 @@ impl Retention {
         }
         self.prepare_purge(&scope, &mut purge).await?;
         self.free_space(&scope, &mut purge).await?;
+        match self.env.within(CONTROL_TIMEOUT, self.env.clean_cold_objects()).await {
+            Some(Ok(warning)) => purge.survey.warnings.extend(warning),
+            _ => purge.kept.push("cold objects are not rewritten, because no leader answers".to_owned()),
+        }
         // The purge is done even if the snapshots cannot be measured now.
         let _ = self.env.with_engine(|engine| engine.snapshots()).await;
 

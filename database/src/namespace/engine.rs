@@ -4,6 +4,7 @@ use super::config::LIFETIMES;
 use super::limits::series_on_node;
 use super::{Catalog, Config, Snapshot};
 use crate::resources::Settings;
+use cluster_core::cold::Cold;
 use cluster_core::view::{Namespace, View};
 use common::setting::Durability;
 use planted::plant;
@@ -34,6 +35,7 @@ impl Catalog {
         });
         self.env.engine.set_namespaces(options.collect());
         self.env.engine.set_downsampling(snapshot.downsampling());
+        self.env.engine.set_cold_after(view.details.cold.as_ref().and_then(Cold::after_ms));
         let (retention_ms, durability) = storage_settings(&view.shared_settings());
         self.env.engine.set_retention_and_durability(retention_ms, durability);
         let Some(before) = applied.replace(snapshot.clone()) else { return };

@@ -78,6 +78,12 @@ pub(crate) struct Counters {
     /// Number of queries that run or wait now.
     #[prost(uint64, tag = "8")]
     pub query_demand: u64,
+    #[prost(uint64, tag = "9")]
+    pub cold_bytes: u64,
+    #[prost(uint64, tag = "10")]
+    pub cold_requests: u64,
+    #[prost(uint64, tag = "11")]
+    pub cold_read_bytes: u64,
 }
 
 impl Counters {
@@ -89,5 +95,8 @@ impl Counters {
         usage.refused_requests += self.refused_requests;
         usage.queries += self.queries;
         usage.query_seconds += self.query_seconds;
+        usage.cold_bytes += self.cold_bytes;
+        usage.cold_requests += self.cold_requests;
+        usage.cold_read_bytes += self.cold_read_bytes;
     }
 }

@@ -9,7 +9,7 @@ use crate::namespace::{Catalog, Namespace};
 use crate::resources::gate::{self, Permit};
 use crate::resources::{Environment, Purpose, Scope, slices};
 use cluster_node::performer::Thread;
-use model::Account;
+use model::{Account, ColdReads};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -101,9 +101,10 @@ impl Queries {
             let permit = permit;
             slices::take_cpu(reader.env.now());
             let start = reader.env.now();
+            let cold_before = reader.account().cold_reads();
             let result = work(&reader);
             permit.charge(slice.map_or_else(Default::default, |_| slices::take_cpu(reader.env.now())));
-            charge(&catalog, &reader, (reader.env.now() - start).as_secs_f64());
+            charge(&catalog, &reader, (reader.env.now() - start).as_secs_f64(), cold_before);
             result
         });
         let finished = tokio::select! { biased;
@@ -130,7 +131,7 @@ impl Queries {
     /// Enters the query gate. A read of several namespaces counts for the one with the lowest limit.
     async fn enter(&self, namespaces: &[Arc<Namespace>], purpose: Purpose) -> Result<Permit, Error> {
         let gate = &self.env.resources.queries;
-        gate.set_hung(self.env.cluster.disk_latency().hung_reads);
+        gate.set_hung(self.env.cluster.disk_latency().hung_reads + self.env.engine.cold_readers());
         let sleep = |timeout| self.env.sleep(timeout);
         let Some((max, namespace)) =
             lowest(namespaces, |config| config.query_concurrency_max).filter(|_| purpose != Purpose::State)
@@ -151,11 +152,18 @@ impl Queries {
     }
 }
 
-/// Adds a finished read to the costs of its namespaces.
-fn charge(catalog: &Catalog, reader: &Reader, seconds: f64) {
-    let seconds = seconds / reader.namespaces.len() as f64;
+/// Adds a finished read to the costs of its namespaces. A long request is several reads in one account.
+fn charge(catalog: &Catalog, reader: &Reader, seconds: f64, cold_before: ColdReads) {
+    let count = reader.namespaces.len() as u64;
+    let seconds = seconds / count as f64;
+    let cold = reader.account().cold_reads();
     for (namespace, keys) in reader.namespaces.iter().zip(reader.source.take_reads()) {
-        namespace.tenant.counters.lock().query_seconds += seconds;
+        let mut counters = namespace.tenant.counters.lock();
+        counters.query_seconds += seconds;
+        counters.cold_requests += (cold.requests - cold_before.requests).div_ceil(count);
+        counters.cold_read_bytes += (cold.bytes - cold_before.bytes) / count;
+        drop(counters);
+
         if !keys.is_empty() && catalog.exists(&namespace.id) {
             catalog.with_reads(|reads| {
                 reads.record(namespace.name(), keys, reader.env.clock().now().0, seconds)

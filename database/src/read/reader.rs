@@ -218,7 +218,13 @@ impl Reader {
                 return answer;
             }
         };
-        let answer = match (retry_after_damage(|_| Ok(attempt(&engine, &params)?)), own) {
+        let run = || retry_after_damage(|_| Ok(attempt(&engine, &params)?));
+        let answer = match run() {
+            // The next attempt leaves out the cold samples that cannot be read.
+            Err(Error::Data(model::Error::Cold { .. })) if self.scope().partial => run(),
+            answer => answer,
+        };
+        let answer = match (answer, own) {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
                 Some((_, namespace)),

@@ -2,7 +2,9 @@
 
 use super::{Deadline, Resources, Settings};
 use crate::Error;
+use cluster_core::cold;
 use cluster_core::placement::NodeId;
+use cluster_core::state::Command;
 use cluster_node::performer::{Pending, Thread};
 use cluster_node::{Node, Subject, Task};
 use futures_util::future::join;
@@ -102,6 +104,19 @@ impl Environment {
     ) -> Result<T, Error> {
         let engine = self.engine.clone();
         Ok(self.blocking("storage", move || work(&engine)).await?.map_err(model::Error::from)?)
+    }
+
+    /// Begins to rewrite the cold objects that have deleted samples. Returns a warning if this node knows of any.
+    pub(crate) async fn clean_cold_objects(&self) -> Result<Option<String>, Error> {
+        if !self.cluster.view().has_cold_blocks() {
+            return Ok(None);
+        }
+        let has_deleted = self.engine.stubs().iter().any(|stub| stub.cold.deleted_bytes > 0);
+        self.cluster.propose(Command::ChangeCold { change: cold::Event::Clean(()).into() }).await?;
+
+        let warning = "cold objects and their local indexes keep the deleted series until they are rewritten, which has begun; \
+            the old objects are deleted after `retention_grace`, and `sarsen cold status` shows the progress";
+        Ok(has_deleted.then(|| warning.to_owned()))
     }
 
     /// Returns a future that runs `work` for `component` to its end, and restarts it after a panic.

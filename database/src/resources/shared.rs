@@ -19,6 +19,8 @@ pub struct Settings {
     pub write_timeout: Duration,
     pub query_timeout: Duration,
     pub query_fetch_bytes_max: u64,
+    pub query_cold_bytes_max: u64,
+    pub cold_cache_bytes_max: u64,
     pub lookup_names_max: usize,
     pub series_created_rate_max: u64,
     pub series_created_burst_max: u64,
@@ -31,8 +33,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the limit of this node's blocks in bytes, if one applies.
+    /// Returns the limit of this node's blocks in bytes, if one applies. It removes the oldest blocks, so it would give up
+    /// the whole cold tier to free the little space that its stubs take.
     pub fn size_limit(&self, view: &View) -> Option<u64> {
+        self.configured_size_limit(view).filter(|_| !view.has_cold_blocks())
+    }
+
+    pub(crate) fn configured_size_limit(&self, view: &View) -> Option<u64> {
         let applies = view.nodes.len() == 1 || self.retention_bytes_in_cluster;
         (applies && self.retention_bytes > 0).then_some(self.retention_bytes)
     }

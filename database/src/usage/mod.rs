@@ -99,7 +99,10 @@ impl Usage {
         let shards: ShardSet = question.shards.iter().map(|shard| Shard(*shard as u16)).collect();
         let counters = |one: &Arc<Namespace>| {
             let query_demand = self.env.resources.queries.demand(one.name());
-            (one.name().to_owned(), Counters { bytes: 0, query_demand, ..*one.tenant.counters.lock() })
+            (
+                one.name().to_owned(),
+                Counters { bytes: 0, cold_bytes: 0, query_demand, ..*one.tenant.counters.lock() },
+            )
         };
         let snapshot = self.catalog.snapshot();
         let mut answer = Answer::default();
@@ -109,7 +112,9 @@ impl Usage {
                 answer.namespaces = snapshot.namespaces.iter().map(counters).collect();
                 for (name, usage) in self.env.engine.usage(&shards).ok()? {
                     let counters = answer.namespaces.entry(name).or_default();
-                    (counters.active_series, counters.bytes) = (usage.active_series, usage.bytes);
+                    counters.active_series = usage.active_series;
+                    counters.bytes = usage.bytes;
+                    counters.cold_bytes = usage.cold_bytes;
                 }
             }
             Topic::Metrics => {
@@ -251,8 +256,10 @@ impl Usage {
                     self.env.with_engine(|engine| engine.usage(&ShardSet::all(engine.shards()))).await;
                 let measured = measured.unwrap_or_default();
                 for one in &self.catalog.snapshot().namespaces {
-                    one.tenant.counters.lock().bytes =
-                        measured.get(one.name()).map_or(0, |usage| usage.bytes);
+                    let usage = measured.get(one.name()).copied().unwrap_or_default();
+                    let mut counters = one.tenant.counters.lock();
+                    counters.bytes = usage.bytes;
+                    counters.cold_bytes = usage.cold_bytes;
                 }
             }
             for _ in 0..SAVE_INTERVAL.as_secs() / DISK_INTERVAL.as_secs() {
@@ -270,7 +277,10 @@ impl Usage {
             true => self.env.with_engine(storage::Engine::usable_bytes).await.unwrap_or(0),
             false => 0,
         };
-        let bytes = |one: &Arc<Namespace>| one.tenant.counters.lock().bytes;
+        let bytes = |one: &Arc<Namespace>| {
+            let counters = one.tenant.counters.lock();
+            counters.bytes - counters.cold_bytes
+        };
         let total: u64 = snapshot.namespaces.iter().map(bytes).sum();
         for one in &snapshot.namespaces {
             one.tenant

@@ -36,6 +36,8 @@ fn settings() -> Settings {
         write_timeout: LONG,
         query_timeout: LONG,
         query_fetch_bytes_max: 1 << 30,
+        query_cold_bytes_max: 1 << 30,
+        cold_cache_bytes_max: 256 << 10,
         lookup_names_max: 1000,
         series_created_rate_max: 1000,
         series_created_burst_max: 1000,

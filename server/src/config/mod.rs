@@ -398,6 +398,10 @@ settings! {
         query_series_max: u64 = "500000",
         /// Maximum memory for the data that one query fetches from other nodes.
         query_fetch_bytes_max: Bytes = "256MiB",
+        /// Maximum number of bytes that one query fetches from the cold tier on one node. 0 means no limit.
+        query_cold_bytes_max: Bytes = "8GiB",
+        /// Maximum size of the cache of cold values on disk. It is emptied at each start, and when the disk fills up.
+        cold_cache_bytes_max: Bytes = "8GiB",
         /// Maximum number of points per series in a range query.
         query_steps_max: u64 = "11000",
         /// Maximum number of steps in a subquery.

@@ -113,10 +113,12 @@ fn check_units(range: TimeRange, now_ms: i64) -> Result<Option<String>, ApiError
 pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
     let db = app.database()?;
     refuse_unless_allowed(&app)?;
-    if db.deletions.clean_tombstones().await? {
-        return Ok(StatusCode::NO_CONTENT.into_response());
+    let warnings = db.deletions.clean_tombstones().await?;
+    if warnings.is_empty() {
+        Ok(StatusCode::NO_CONTENT.into_response())
+    } else {
+        accepted(warnings.join("; "))
     }
-    accepted("the samples are removed, but the selectors stay in cluster/raft until every node has applied the deletion; start or remove the nodes that are down".to_owned())
 }
 
 /// Returns 202 with a warning, for a request that has taken effect but is not complete.

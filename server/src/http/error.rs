@@ -120,7 +120,7 @@ impl Rejected {
             }
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
-            Unavailable { .. } => Some(Rejected::UNAVAILABLE),
+            Unavailable { .. } | Cold { .. } => Some(Rejected::UNAVAILABLE),
             SeriesRejected(_) | Corrupt { .. } | Io { .. } | Canceled => None,
         }
     }
@@ -141,7 +141,7 @@ impl From<model::Error> for ApiError {
             Limit { .. } | SeriesRejected(_) => ApiError::new(Kind::Execution, message),
             Busy(cause) => ApiError::busy(message, cause.retry_after_s()),
             ReadOnly { .. } => ApiError::busy(message, 60),
-            Unavailable { .. } | Io { .. } => ApiError::busy(message, 5),
+            Unavailable { .. } | Io { .. } | Cold { .. } => ApiError::busy(message, 5),
             Corrupt { .. } => ApiError::new(Kind::Internal, message),
             Canceled => ApiError::new(Kind::Canceled, message),
         };

@@ -14,6 +14,7 @@ mod audit;
 mod backups;
 pub mod body;
 mod cardinality;
+mod cold;
 mod deletion;
 mod endpoint;
 pub mod error;
@@ -217,6 +218,10 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/backups/prune", post(backups::prune)),
         ("/api/v1/admin/backups/schedule", post(backups::schedule)),
         ("/api/v1/admin/backups/cancel", post(backups::cancel)),
+        ("/api/v1/admin/cold", get(cold::status)),
+        ("/api/v1/admin/cold/set", post(cold::set)),
+        ("/api/v1/admin/cold/off", post(cold::turn_off)),
+        ("/api/v1/admin/cold/discard", post(cold::discard)),
         ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
         ("/api/v1/admin/cluster/accept-gaps", post(loss::accept_gaps)),
         ("/api/v1/admin/cluster/accept-loss", post(loss::accept)),

@@ -189,7 +189,13 @@ fn respond(
         stats(&mut fields, context.reader.queued.as_secs_f64(), seconds, &answer);
     }
     if let Some(part) = &answer.explained {
-        fields.raw(",\"explain\":").value(&explain(part));
+        let cold = Some(context.account().cold_reads()).filter(|cold| cold.requests > 0);
+        let explained = api::ExplainedPart {
+            cold_requests: cold.map(|cold| cold.requests),
+            cold_bytes: cold.map(|cold| cold.bytes),
+            ..explain(part)
+        };
+        fields.raw(",\"explain\":").value(&explained);
     }
     Ok(json::result(answer.value, &fields, &notes, bytes_max, context.account())?)
 }
@@ -203,6 +209,7 @@ fn explain(part: &query::PlanNode) -> api::ExplainedPart {
         samples: part.samples,
         bytes: part.bytes,
         parts: part.parts.iter().map(explain).collect(),
+        ..Default::default()
     }
 }
 

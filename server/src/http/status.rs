@@ -214,6 +214,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             blocks: stats.blocks,
             block_samples: stats.block_samples,
             block_bytes: stats.block_bytes,
+            cold_bytes: stats.cold_bytes,
             summary_days: stats.summary_days.map(|[done, due, unflushed]| api::SummaryDays {
                 done,
                 due,

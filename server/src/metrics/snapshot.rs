@@ -37,6 +37,7 @@ pub struct NodeState<'a> {
     pub resources: &'a Resources,
     pub database: Option<&'a Arc<Database>>,
     pub overview: &'a Overview,
+    pub cold_traffic: backup::cold::Traffic,
 }
 
 #[derive(Debug)]
@@ -97,6 +98,7 @@ impl Snapshot {
             snapshot.traffic(&status);
             snapshot.hints_and_repair(&status);
             snapshot.backups(&db.cluster.backups());
+            snapshot.cold(&db.cluster.cold().unwrap_or_default(), node.cold_traffic);
         }
         snapshot
     }
@@ -414,6 +416,29 @@ impl Snapshot {
             Gauge sarsen_cluster_queue_bytes = status.queues.values().map(|queue| queue.bytes).sum::<usize>();
             /// Requests to other nodes that await a response
             Gauge sarsen_cluster_calls_waiting = status.queues.values().map(|queue| queue.waiting).sum::<usize>();
+        }
+    }
+
+    fn cold(&mut self, tier: &api::ColdTier, traffic: backup::cold::Traffic) {
+        let amounts = [
+            ("stored", tier.stored),
+            ("leaving", tier.leaving),
+            ("returning", tier.returning),
+            ("released", tier.released),
+        ];
+        collect! { self;
+            /// Size of the cluster's objects in the cold tier, by state
+            Gauge sarsen_cold_bytes{state} = amounts.map(|(state, amount)| ([state], amount.bytes));
+            /// Number of the cluster's objects in the cold tier, by state
+            Gauge sarsen_cold_objects{state} = amounts.map(|(state, amount)| ([state], amount.objects));
+            /// Requests of this node for cold values, without uploads and verifications
+            Counter sarsen_cold_requests = traffic.requests;
+            /// Requests for cold values that failed or timed out
+            Counter sarsen_cold_failed_requests = traffic.failed_requests;
+            /// Bytes that the requests for cold values have read
+            Counter sarsen_cold_read_bytes = traffic.bytes;
+            /// Size of this node's cache of cold values on disk
+            Gauge sarsen_cold_cache_bytes = traffic.cache_bytes;
         }
     }
 

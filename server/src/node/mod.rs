@@ -111,6 +111,9 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         scratch: app.config.data_dir.join("backup.tmp"),
         stopped: stopped.clone(),
     });
+    let cold = backup::cold::Tier::new(backups.clone());
+    let cold =
+        tokio::spawn(env.supervised("cold tier", app.cold.get_or_init(|| cold), backup::cold::Tier::run));
     let backups =
         tokio::spawn(env.supervised("backups", app.backups.get_or_init(|| backups), backup::Service::run));
     if storage::coverage::is_recorded(cluster.vfs().clone(), &app.config.data_dir).unwrap_or(false)
@@ -164,7 +167,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     }
     drop(loading);
     stop_loops.await;
-    for task in [rules, backups, self_scrape] {
+    for task in [rules, backups, cold, self_scrape] {
         let _ = task.await;
     }
     cluster.stop().await;

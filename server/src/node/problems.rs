@@ -22,6 +22,7 @@ impl App {
             all.extend(db.problems());
             all.extend(settings::ignored(&self.config, &db.cluster.view()));
         }
+        all.extend(self.cold.get().and_then(|tier| tier.problem()));
         all.extend(self.config.unexpanded());
         all.extend(self.rule_problems());
         all

@@ -47,9 +47,11 @@ impl From<Error> for model::Error {
     fn from(error: Error) -> model::Error {
         match error {
             Error::Corrupt { path, offset, what } => model::Error::Corrupt { path, offset, what },
-            Error::Cold { object, fault } => {
-                model::Error::Io { op: "read", path: object.to_string().into(), message: fault.to_string() }
-            }
+            ref cold @ Error::Cold { object, ref fault } => model::Error::Cold {
+                shard: (!matches!(fault, Fault::Unavailable(_))).then_some(object.shard),
+                range: model::TimeRange::ALL,
+                what: cold.to_string(),
+            },
             refused @ Error::Refused { .. } => model::Error::ReadOnly { reason: refused.to_string() },
             Error::Limit { what, key, max, got } => model::Error::Limit { what, key, max, got },
             Error::Disk(disk::Error::Io { op, path, source }) => {

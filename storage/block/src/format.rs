@@ -290,9 +290,7 @@ impl Footer {
             histograms: self.histograms,
             chunks: self.chunks,
             columns: self.columns,
-            digest: self
-                .digest
-                .filter(|_| self.remote.as_ref().is_none_or(|remote| remote.deleted.is_none())),
+            digest: self.digest,
             cold: self.remote.as_ref().map(|remote| remote.cold),
             bytes: bytes as u64,
         }

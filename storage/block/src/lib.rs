@@ -134,7 +134,7 @@ pub struct Meta {
     pub chunks: u64,
     /// Number of distinct timestamp columns.
     pub columns: u64,
-    /// Digest of all samples. `None` for a version 1 file, and for a stub with deleted samples.
+    /// Digest of all samples. `None` for a version 1 file.
     pub digest: Option<Digest>,
     /// `Some` for a stub.
     pub cold: Option<cold::Cold>,

@@ -152,9 +152,15 @@ pub struct SampleCursor {
     times: LoadedPages,
     values: LoadedPages,
     extras: LoadedPages,
+    skips_objects: bool,
 }
 
 impl SampleCursor {
+    /// Creates a cursor that makes no request. It returns each sample of a stub as a float of zero.
+    pub fn without_objects() -> SampleCursor {
+        SampleCursor { skips_objects: true, ..SampleCursor::default() }
+    }
+
     /// Creates a cursor for [`SampleCursor::span_at`] that bypasses the cache.
     pub(super) fn uncached(block: &Reader) -> SampleCursor {
         let pages = LoadedPages::uncached;
@@ -165,7 +171,8 @@ impl SampleCursor {
     #[inline]
     pub(super) fn seek(&mut self, block: &Reader, series: Located<'_>) -> Result<Offsets> {
         if self.block != block.number() {
-            *self = SampleCursor { block: block.number(), ..SampleCursor::default() };
+            let skips_objects = self.skips_objects;
+            *self = SampleCursor { block: block.number(), skips_objects, ..SampleCursor::default() };
         }
 
         if series.shortcut.is_some() != matches!(self.times.access, Access::Sectors(_)) {
@@ -221,6 +228,15 @@ impl SampleCursor {
             return Ok(());
         }
         let places = self.seek(block, series)?;
+        if self.skips_objects && block.meta().cold.is_some() {
+            out.timestamps.extend(block.stub_times(&places, range)?);
+            out.values.resize(out.timestamps.len(), 0.0);
+            if !out.starts.is_empty() {
+                out.starts.resize(out.timestamps.len(), 0);
+            }
+            return Ok(());
+        }
+
         let SampleCursor { table, times, values, extras: extras_pages, .. } = self;
         let index = &table.groups;
         let column = match places.column {
@@ -259,7 +275,9 @@ impl SampleCursor {
         for chunk in &column.chunks[column.overlapping(range)] {
             into.add(chunk.first, chunk.count * FLOAT_BYTES);
         }
-        if let Some(place) = &places.extras {
+        if let Some(place) = &places.extras
+            && !(self.skips_objects && block.meta().cold.is_some())
+        {
             let extras = block.extras(&mut self.extras, place.clone(), column.chunks.len())?;
             extras.histogram_sizes(range).for_each(|(t, bytes)| into.add(t, bytes));
         }

@@ -12,13 +12,13 @@ use std::sync::Arc;
 const WINDOW: TimeRange =
     TimeRange { min: model::Timestamp(1_767_225_600_000), max: model::Timestamp(1_767_232_799_999) };
 
-const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
+pub(crate) const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 
 fn header() -> Header {
     Header { shard: Shard(3), range: WINDOW, level: 0, id: 0x0123_4567_89ab_cdef_0011_2233_4455_6677 }
 }
 
-type Content = Vec<(Labels, Samples)>;
+pub(crate) type Content = Vec<(Labels, Samples)>;
 
 /// Digest window length: 15 minutes, so that a block has several windows.
 const WINDOW_MS: i64 = 900_000;
@@ -31,11 +31,11 @@ fn fill(content: &Content) -> impl FnOnce(&mut Builder<'_>) -> Result<()> {
     }
 }
 
-fn build(content: &Content) -> Vec<u8> {
+pub(crate) fn build(content: &Content) -> Vec<u8> {
     in_memory(header(), WINDOW_MS, fill(content)).unwrap().0
 }
 
-fn open(bytes: &[u8]) -> Result<Reader> {
+pub(crate) fn open(bytes: &[u8]) -> Result<Reader> {
     Reader::from_bytes(bytes, Path::new("test.block"))
 }
 
@@ -57,7 +57,7 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
 }
 
 /// Converts samples to rows that can be compared bit for bit.
-fn rows(samples: &Samples) -> Vec<(i64, u64, i64, String)> {
+pub(crate) fn rows(samples: &Samples) -> Vec<(i64, u64, i64, String)> {
     let start = |i: usize| samples.starts.get(i).copied().unwrap_or(0);
     let floats = samples.timestamps.iter().zip(&samples.values).enumerate();
     let floats = floats.map(|(i, (&t, v))| (t, v.to_bits(), start(i), String::new()));
@@ -65,14 +65,14 @@ fn rows(samples: &Samples) -> Vec<(i64, u64, i64, String)> {
     floats.chain(histograms).collect()
 }
 
-fn read(reader: &Reader, series: u32, range: TimeRange) -> Samples {
+pub(crate) fn read(reader: &Reader, series: u32, range: TimeRange) -> Samples {
     let mut samples = Samples::default();
     reader.read(series, range, &mut samples).unwrap();
     samples
 }
 
 /// Returns two targets with a few metrics each, a series with start timestamps, and a series with histograms.
-fn small() -> Content {
+pub(crate) fn small() -> Content {
     let mut content = Content::new();
     for (instance, jitter) in [("a:9100", 0), ("b:9100", 7)] {
         let scrapes: Vec<i64> =

@@ -95,11 +95,10 @@ impl Reader {
         }
     }
 
-    /// Returns whether samples in `range` may be deleted, without reading the file.
+    /// Returns whether a pending deletion may hide samples in `range`, without reading the file.
     pub(super) fn may_hide(&self, range: TimeRange) -> bool {
         let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
         !is_known && self.hidden.deletions.iter().any(|deletion| deletion.overlaps(&range))
-            || self.stored_deletions().is_some_and(|deleted| deleted.overlaps(&range))
     }
 
     /// Returns whether any series has a pending or a stored tombstone.

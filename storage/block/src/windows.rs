@@ -80,6 +80,18 @@ impl WindowDigests {
     }
 }
 
+/// Returns encoded `entries` without the samples of `removed`. Every window keeps its entry.
+pub(super) fn subtract(entries: &[u8], removed: &WindowDigests) -> Vec<u8> {
+    let removed = removed.encode();
+    let mut out = Vec::with_capacity(entries.len());
+    for number in entries.as_chunks::<ENTRY>().0.iter().filter_map(|entry| entry.first_chunk()) {
+        let number = i64::from_le_bytes(*number);
+        out.extend(number.to_le_bytes());
+        out.extend((up_to(entries, number) - up_to(&removed, number)).0.to_le_bytes());
+    }
+    out
+}
+
 /// Returns the cumulative digest up to and including window `number`.
 fn up_to(entries: &[u8], number: i64) -> Digest {
     let (all, _) = entries.as_chunks::<ENTRY>();
@@ -118,7 +130,7 @@ impl Reader {
         let TimeRange { min: Timestamp(first), max: Timestamp(last) } = range.intersection(span);
         let (first_window, last_window) = (first.div_euclid(window_ms), last.div_euclid(window_ms));
         let before = first_window.checked_sub(1).map_or(Digest::default(), |number| up_to(entries, number));
-        let digest = Digest(up_to(entries, last_window).0.wrapping_sub(before.0));
+        let digest = up_to(entries, last_window) - before;
         let is_whole = (first == span.min.0 || first.rem_euclid(window_ms) == 0)
             && (last == span.max.0 || last.rem_euclid(window_ms) == window_ms - 1);
         // A range that covers only part of a window has a known digest only if the windows have no samples.

@@ -40,7 +40,7 @@ mod summaries;
 pub(crate) use blocks::additions::Additions;
 pub use blocks::compact::Compacted;
 pub use blocks::flush::Maintained;
-pub use cold::Stub;
+pub use cold::{Ripe, Stub};
 pub(crate) use damage::list::{DamageList, SNAPSHOT};
 pub use damage::scrub::{ScrubProgress, pace};
 pub use limits::admission::SeriesLimit;

@@ -192,6 +192,8 @@ pub struct Stats {
     pub wal_commits: u64,
     pub blocks: u64,
     pub block_bytes: u64,
+    /// Total size of the objects of the stubs.
+    pub cold_bytes: u64,
     pub block_samples: u64,
     /// Completed flushes.
     pub flushes: u64,

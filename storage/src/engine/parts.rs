@@ -42,6 +42,7 @@ pub struct Engine {
     pub(super) blocks: BlockStore,
     pub(super) retention: Retention,
     pub(super) summaries: Summaries,
+    pub(super) cold: super::cold::Settings,
     pub(super) damage: DamageLog,
     pub(super) deleted: DeletionLock,
     pub(super) metadata: MetadataStore,
@@ -196,6 +197,7 @@ impl Engine {
             for block in state.blocks.iter() {
                 stats.blocks += 1;
                 stats.block_bytes += block.meta().bytes;
+                stats.cold_bytes += block.meta().cold.map_or(0, |cold| cold.object.bytes);
                 stats.block_samples += block.meta().samples;
             }
         }

@@ -455,7 +455,18 @@ impl Replica for Ghosted {
         Replica::visible(&*self.engine, range)
     }
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error> {
-        let digests = self.engine.series_digests(shard, range);
+        self.series_digests_beside(shard, range, Digest::default())
+    }
+    fn cold_digest(&self, shard: Shard, range: TimeRange) -> Digest {
+        self.engine.cold_digest(shard, range)
+    }
+    fn series_digests_beside(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        cold: Digest,
+    ) -> Result<Vec<(SeriesId, Digest)>, Error> {
+        let digests = self.engine.series_digests_beside(shard, range, cold);
         self.await_scan();
         digests
     }

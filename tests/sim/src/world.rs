@@ -118,6 +118,8 @@ pub struct Env {
     pub swarm: Swarm,
     /// The services around the database, in the scenarios that run one on each node.
     pub outside: Option<Arc<Outside>>,
+    /// The value of `--fork`.
+    pub fork: Option<String>,
     /// The first failed check.
     pub violation: Option<Violation>,
 }
@@ -354,6 +356,7 @@ impl World {
             signs: Signs::default(),
             leaders: BTreeMap::new(),
             outside: None,
+            fork: None,
             violation: None,
             swarm,
         };
@@ -722,6 +725,14 @@ impl World {
             self.stop(machine);
             self.env.schedule.after(2_000, Event::Act(Action::Start(machine)));
         }
+    }
+
+    /// Makes the next start of the only node found a fork, whose Raft group begins anew.
+    pub fn fork(&mut self, name: String) {
+        self.env.fork = Some(name);
+        self.env.newest = None;
+        self.env.leaders.clear();
+        self.env.orders.clear();
     }
 
     /// Ends all faults and starts all stopped nodes.

@@ -7,6 +7,7 @@ mod bench;
 mod bootstrap;
 mod clocks;
 mod cluster;
+mod cold;
 mod commands;
 mod crash;
 mod decoders;

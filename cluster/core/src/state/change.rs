@@ -88,6 +88,7 @@ impl State {
             Command::RecordGaps { gaps } => self.record_gaps(gaps),
             Command::WithdrawGaps { ids } => self.withdraw_gaps(ids),
             Command::AcceptGaps { through } => self.accept_gaps(*through),
+            Command::ChangeCold { change } => self.change_cold(change),
             Command::Delete { table, id, revision } => {
                 let records = self.table_mut(*table);
                 records.seen(*id, *revision)?;
@@ -99,9 +100,7 @@ impl State {
 
     pub(super) fn delete_series(&mut self, bytes: &[u8]) -> Result<Outcome, Refusal> {
         self.require(Feature::Deletions)?;
-        if Deletion::decode(1, bytes).is_none() {
-            return Err(Refusal::invalid("malformed deletion"));
-        }
+        let deletion = Deletion::decode(1, bytes).ok_or_else(|| Refusal::invalid("malformed deletion"))?;
         let next = self.placement.change(&[]).map_err(Refusal::invalid)?;
         let outcome = self.tombstones.put(0, 0, bytes).map_err(|refusal| {
             let why =
@@ -110,6 +109,7 @@ impl State {
         })?;
         self.placement = next;
         self.note_deletion_for_backups(bytes);
+        self.update_cold(|cold| cold.note_deletion(&deletion));
         Ok(outcome)
     }
 

@@ -159,6 +159,7 @@ layout! {
         46 => RecordGaps { gaps },
         47 => WithdrawGaps { ids },
         48 => AcceptGaps { through },
+        49 => ChangeCold { change },
     }
 }
 

@@ -161,6 +161,8 @@ pub enum Command {
     WithdrawGaps { ids: Vec<u64> },
     /// Accepts the gaps with ids up to `through`.
     AcceptGaps { through: u64 },
+    /// Changes the settings or the catalogue of the cold tier. Older binaries stop at this command.
+    ChangeCold { change: crate::cold::Change },
     /// Removes a record.
     Delete {
         table: Table,
@@ -183,6 +185,7 @@ impl Command {
             }
             Command::ChangeJob { revision, at_ms, .. } => (*revision, *at_ms) = (0, 0),
             Command::ChangeBackups { change } => change.keep_intent(),
+            Command::ChangeCold { change } => change.keep_intent(),
             _ => {}
         }
         command
@@ -199,6 +202,7 @@ impl Command {
             Command::ApplyNamespaces { .. } => Some((Feature::AtomicChanges, "this change")),
             Command::IfUnchanged { .. } => Some((Feature::Rollups, "a rollup")),
             Command::RecordGaps { .. } => Some((Feature::Gaps, "recording a gap")),
+            Command::ChangeCold { .. } => Some((Feature::Cold, "the cold tier")),
             _ => None,
         }
     }

@@ -31,7 +31,8 @@ impl State {
 
     /// Returns the size of the details that counts towards [`DETAILS_BYTES_MAX`].
     pub(super) fn details_bytes(&self) -> usize {
-        self.details.encoded_len() - self.details.rules_bytes()
+        let cold_bytes = self.details.cold.as_ref().map_or(0, Message::encoded_len);
+        self.details.encoded_len() - self.details.rules_bytes() - cold_bytes
     }
 
     pub(super) fn change_details_within_limit(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {

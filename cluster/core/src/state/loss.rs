@@ -39,6 +39,7 @@ impl State {
         let (shards, changed) = shards.unzip();
         self.placement = Placement::from_parts(epoch, shards, changed);
         self.feature_version = self.feature_version.max(Feature::Details.version());
+        self.update_cold(crate::cold::Cold::note_loss);
         // A rollup would take the gaps for final. A new grace period leaves time to restore them.
         let rolled_up = self.details.namespaces.iter().filter(|(_, details)| details.has_rollups());
         Vec::from_iter(rolled_up.map(|(name, _)| name.clone()))

@@ -21,6 +21,7 @@
 mod backups;
 mod change;
 mod codec;
+mod cold;
 mod command;
 mod details;
 mod gaps;
@@ -257,6 +258,7 @@ impl State {
         self.settings.lease = None;
         // The schedule, the jobs and the last backup are those of the original.
         Arc::make_mut(&mut self.details).backups = None;
+        self.update_cold(crate::cold::Cold::disown);
         State { applied: 0, answers: VecDeque::new(), ..self }
     }
 

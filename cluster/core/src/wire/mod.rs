@@ -32,11 +32,19 @@ pub struct Id {
 
 impl Id {
     pub fn of(node: &NodeId) -> Id {
-        Id { high: (node.0 >> 64) as u64, low: node.0 as u64 }
+        Id::new(node.0)
+    }
+
+    pub fn new(number: u128) -> Id {
+        Id { high: (number >> 64) as u64, low: number as u64 }
+    }
+
+    pub fn get(&self) -> u128 {
+        u128::from(self.high) << 64 | u128::from(self.low)
     }
 
     pub fn node(&self) -> NodeId {
-        NodeId(u128::from(self.high) << 64 | u128::from(self.low))
+        NodeId(self.get())
     }
 }
 

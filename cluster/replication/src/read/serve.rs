@@ -8,6 +8,7 @@ use super::summary::Compared;
 use super::wire::{Body, CHUNK_BYTES, Chunk, Group, LookupKind, Question, push_digest};
 use crate::rows::Encoder;
 use cluster_core::view::View;
+use model::error::COLD_BYTES_KEY;
 use model::{
     Account, Batch, Digest, Error, Replica, Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet,
     TimeRange, Warning, exemplar,
@@ -51,7 +52,9 @@ pub fn serve(
     match answer.body(request.body) {
         Ok(()) => Ok(()),
         Err(End::Stop) => Err(Stop),
-        Err(End::Error(Error::Limit { key, max, got, .. })) if key != memory::KEY => {
+        Err(End::Error(Error::Limit { key, max, got, .. }))
+            if ![memory::KEY, COLD_BYTES_KEY].contains(&key) =>
+        {
             (answer.emit)(Chunk::Limit { max, got }.encode())
         }
         Err(End::Error(error)) => {

@@ -40,6 +40,8 @@ pub enum RepairQuery {
         range: TimeRange,
         /// The lowest series id to include.
         from: SeriesId,
+        /// The asker's [`model::Replica::cold_digest`]. Any other than the default needs [`cluster_core::Feature::Cold`].
+        cold: Digest,
     },
     /// Get the rows of the listed series in `range`.
     Export {
@@ -113,10 +115,14 @@ impl RepairRequest {
                 out.count(ranges.len());
                 ranges.iter().for_each(|range| put_range(&mut out, *range));
             }
-            RepairQuery::Series { range, from } => {
-                out.u8(2);
+            RepairQuery::Series { range, from, cold } => {
+                let has_cold = *cold != Digest::default();
+                out.u8(if has_cold { 5 } else { 2 });
                 put_range(&mut out, *range);
                 out.u128(from.0);
+                if has_cold {
+                    out.u128(cold.0);
+                }
             }
             RepairQuery::Export { range, series } => {
                 out.u8(3);
@@ -139,7 +145,15 @@ impl RepairRequest {
         let shard = input.shard()?;
         let ask = match input.u8()? {
             1 => RepairQuery::Digests(list(&mut input, RANGES_MAX, range)?),
-            2 => RepairQuery::Series { range: range(&mut input)?, from: SeriesId(input.u128()?) },
+            kind @ (2 | 5) => {
+                let range = range(&mut input)?;
+                let from = SeriesId(input.u128()?);
+                let cold = if kind == 5 { Digest(input.u128()?) } else { Digest::default() };
+                if kind == 5 && cold == Digest::default() {
+                    return Err(input.malformed());
+                }
+                RepairQuery::Series { range, from, cold }
+            }
             3 => {
                 let range = range(&mut input)?;
                 let series = list(&mut input, EXPORT_SERIES_MAX, |input| Ok(SeriesId(input.u128()?)))?;

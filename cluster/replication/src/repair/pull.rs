@@ -120,6 +120,8 @@ impl Pulled {
 struct Leaf {
     range: TimeRange,
     theirs: Digest,
+    /// The local [`model::Replica::cold_digest`].
+    cold: Digest,
     /// Number of pages requested so far. `sum` adds up their series digests and should finally equal `theirs`.
     pages: u32,
     sum: Digest,
@@ -269,7 +271,7 @@ impl Pull {
         if leaf.pages > PAGES_MAX {
             return Next::Failed(Fault::Lie(format!("more than {PAGES_MAX} pages of series in one window")));
         }
-        let ask = RepairQuery::Series { range: leaf.range, from };
+        let ask = RepairQuery::Series { range: leaf.range, from, cold: leaf.cold };
         self.state = State::Page(leaf);
         Next::Ask(ask)
     }
@@ -338,8 +340,8 @@ impl Pull {
     pub fn done(&mut self, done: Done, pulled: &mut Pulled) -> Next {
         match (std::mem::replace(&mut self.state, State::Idle), done) {
             (State::Ours(ranges, theirs), Done::Digests(ours)) => {
-                for ((range, theirs), ours) in ranges.into_iter().zip(theirs).zip(ours).rev() {
-                    self.compared(range, theirs.digest, ours, pulled);
+                for ((range, theirs), (ours, cold)) in ranges.into_iter().zip(theirs).zip(ours).rev() {
+                    self.compared(range, theirs.digest, ours, cold, pulled);
                 }
                 self.onward()
             }
@@ -382,7 +384,14 @@ impl Pull {
         }
     }
 
-    fn compared(&mut self, range: TimeRange, theirs: Digest, ours: Digest, pulled: &mut Pulled) {
+    fn compared(
+        &mut self,
+        range: TimeRange,
+        theirs: Digest,
+        ours: Digest,
+        cold: Digest,
+        pulled: &mut Pulled,
+    ) {
         self.tally.compared += 1;
         // There is nothing to pull from a range in which the peer has no data.
         if theirs == ours || theirs == Digest::default() {
@@ -405,6 +414,7 @@ impl Pull {
         self.leaves.push_front(Leaf {
             range,
             theirs,
+            cold,
             pages: 0,
             sum: Digest::default(),
             has_mismatch: false,

@@ -74,7 +74,7 @@ impl Server {
             }
         };
         let suspect = match (ask, &reply) {
-            (RepairQuery::Series { range, from: SeriesId(0) }, Reply::Series { .. }) => {
+            (RepairQuery::Series { range, from: SeriesId(0), .. }, Reply::Series { .. }) => {
                 Some(Notice::Suspect { shard: *shard, range: *range, peer: Some(from) })
             }
             _ => None,
@@ -142,10 +142,10 @@ fn look(
         RepairQuery::Sums(ranges) => {
             Reply::Sums(with_damage(view, replica, shard, ranges, sums(replica, shard, ranges)))
         }
-        &RepairQuery::Series { range, from } => {
+        &RepairQuery::Series { range, from, cold } => {
             let listing = match earlier {
                 Some(earlier) if earlier.range == range && from != SeriesId(0) => earlier.listing,
-                _ => Arc::new(replica.series_digests(shard, range)?),
+                _ => Arc::new(replica.series_digests_beside(shard, range, cold)?),
             };
             let (_, rest) = listing.split_at(listing.partition_point(|series| series.0 < from));
             let (page, behind) = rest.split_at(rest.len().min(PAGE_SERIES));

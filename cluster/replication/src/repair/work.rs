@@ -57,8 +57,8 @@ pub enum RepairWork {
 /// The result of a [`RepairWork`] operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// For [`RepairWork::Digests`]: one digest per range, in the same order.
-    Digests(Vec<Digest>),
+    /// For [`RepairWork::Digests`]: one digest per range, in the same order, and its [`Replica::cold_digest`].
+    Digests(Vec<(Digest, Digest)>),
     /// For [`RepairWork::Differ`]: the differing series with the peer's digests, sorted by id, and the local digests.
     Differ(Vec<(SeriesId, Digest)>, Listing),
     /// For [`RepairWork::Sums`].
@@ -97,12 +97,16 @@ pub fn perform(replica: &dyn Replica, local: RepairWork) -> Done {
 fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> {
     Ok(match local {
         RepairWork::Digests { shard, ranges } => {
-            let digests = ranges.into_iter().map(|range| replica.digest(shard, range));
-            Done::Digests(digests.collect::<Result<_, _>>()?)
+            let digests = |range| Ok((replica.digest(shard, range)?, replica.cold_digest(shard, range)));
+            Done::Digests(ranges.into_iter().map(digests).collect::<Result<_, Error>>()?)
         }
         RepairWork::Sums { shard, ranges } => Done::Sums(sums(replica, shard, &ranges)),
-        RepairWork::Differ { shard, range, theirs, ours } => {
-            let ours = ours.map_or_else(|| replica.series_digests(shard, range).map(Arc::new), Ok)?;
+        RepairWork::Differ { shard, range, mut theirs, ours } => {
+            // A peer omits series only if this replica has the same cold samples.
+            let is_partial = theirs.extract_if(.., |series| series.0 == SeriesId::OMITTED).count() > 0;
+            let cold = if is_partial { replica.cold_digest(shard, range) } else { Digest::default() };
+            let ours =
+                ours.map_or_else(|| replica.series_digests_beside(shard, range, cold).map(Arc::new), Ok)?;
             let same = |(id, digest): &(SeriesId, Digest)| {
                 let at = ours.binary_search_by_key(id, |own| own.0).ok();
                 plant!(CompareSeriesOnly, return at.is_some());

@@ -2,6 +2,7 @@
 
 mod autopilot;
 mod backups;
+mod cold;
 mod events;
 mod gaps;
 mod history;

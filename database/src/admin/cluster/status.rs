@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::{autopilot, jobs};
 use cluster_core::advice::advice;
-use cluster_core::headroom::{Headroom, Rebuild};
+use cluster_core::headroom::Rebuild;
 use cluster_core::health::Problem;
 use cluster_core::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
 use cluster_core::safety;
@@ -21,7 +21,7 @@ impl Cluster {
             down_since_ms(self.now_ms(), self.history.lock().silent_since_ms(id), heartbeat_age_ms)
         };
         let status = cluster(&self.env.cluster.status(), &self.view(), &down_since_ms);
-        api::ClusterStatus { backups: self.backups(), ..status }
+        api::ClusterStatus { backups: self.backups(), cold: self.cold(), ..status }
     }
 
     pub fn placement(&self) -> api::Placement {
@@ -70,7 +70,7 @@ fn cluster(
         title: safety.title().to_owned(),
         summary,
         advice: advice(view, shard_series.unwrap_or(0)),
-        headroom: Some(headroom(&view.headroom)),
+        headroom: Some(headroom(view)),
         cluster: format!("{:032x}", view.cluster),
         me: view.me.to_string(),
         leader: view.leader.map(|leader| leader.to_string()),
@@ -92,7 +92,12 @@ fn cluster(
     }
 }
 
-fn headroom(headroom: &Headroom) -> api::Headroom {
+fn headroom(view: &View) -> api::Headroom {
+    let headroom = &view.headroom;
+    let cold = match view.details.cold.as_ref().map_or(0, |cold| cold.bytes_in_use()) {
+        0 => String::new(),
+        bytes => format!("; a rebuild copies none of the {} in the cold tier", storage::print_size(bytes)),
+    };
     let rebuild = |rebuild: &Rebuild| match rebuild {
         Rebuild::Fits => api::Rebuild::Fits,
         Rebuild::TooFewNodes => api::Rebuild::TooFewNodes,
@@ -102,7 +107,7 @@ fn headroom(headroom: &Headroom) -> api::Headroom {
         node: rebuild(&headroom.node),
         zone: headroom.zone.as_ref().map(rebuild),
         copies_without_room: headroom.shortage.as_ref().map_or(0, |shortage| shortage.copies),
-        summary: headroom.to_string(),
+        summary: format!("{headroom}{cold}"),
     }
 }
 

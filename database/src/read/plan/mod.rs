@@ -10,6 +10,7 @@ mod confined;
 mod dedup;
 mod envelope;
 mod federated;
+mod partial;
 mod prefetched;
 mod restricted;
 
@@ -118,9 +119,14 @@ impl ReadPlan {
         // On a single node, the index is faster than filtering.
         let prefetch = self.scope.prefetch.clone().filter(|_| cluster.view().nodes.len() > 1);
         let namespace = self.scope.namespace.clone();
+        let failure = Arc::default();
         self.open(|level| {
-            let stored =
+            let mut stored =
                 cluster.source(ReadOptions { consistency: Some(level), partial, timeout: Some(timeout) });
+            if partial {
+                let shards = cluster.view().shards();
+                stored = Arc::new(partial::Partial { stored, shards, failure: Arc::clone(&failure) });
+            }
             match prefetch.clone() {
                 Some(prefetch) => Arc::new(Prefetched { stored, namespace: namespace.to_string(), prefetch }),
                 None => stored,

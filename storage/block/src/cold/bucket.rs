@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// A block file in a bucket. Its `Display` is its name there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
-    /// Id of the cluster that uploaded it.
+    /// Random id of the location's folder that has it. Only one cluster writes there.
     pub owner: u128,
     pub shard: Shard,
     /// Unique among all uploads.
@@ -36,6 +36,8 @@ pub enum Fault {
     Unavailable(String),
     #[error("it is missing")]
     Missing,
+    #[error("it is archived, or access to it is denied")]
+    Archived,
     #[error("it is corrupt at byte {0}")]
     Corrupt(u64),
 }
@@ -44,6 +46,11 @@ pub enum Fault {
 pub trait Objects: Send + Sync {
     /// Returns the bytes of each range, in the same order. Runs several requests at once, and blocks until all have ended.
     fn read(&self, requests: &[(Object, Range<u64>)]) -> Vec<Result<Bytes, Fault>>;
+
+    /// Returns the number of calls of [`Objects::read`] that are running.
+    fn readers(&self) -> usize {
+        0
+    }
 }
 
 #[derive(Default)]
@@ -60,7 +67,7 @@ impl Bucket {
         let objects = self.objects.read().clone();
         let answers = match objects {
             Some(objects) => objects.read(requests),
-            None => vec![Err(Fault::Unavailable("no location is set".to_owned())); requests.len()],
+            None => vec![Err(Fault::Unavailable("it is not connected yet".to_owned())); requests.len()],
         };
         assert_eq!(answers.len(), requests.len(), "BUG: a request has no answer");
 
@@ -87,10 +94,17 @@ impl Bucket {
         Error::Cold { object, fault }
     }
 
+    /// Returns the offset of the read that found an object missing or corrupt.
+    pub(super) fn failed_at(&self, object: &Object) -> Option<u64> {
+        self.damaged.lock().get(object).map(|(at, _)| *at)
+    }
+
     /// Records that the bytes at offset `at` were verified. The object is whole again if it had failed there.
     pub(super) fn succeed(&self, object: Object, at: u64) {
         let mut damaged = self.damaged.lock();
-        if damaged.get(&object).is_some_and(|(failed_at, fault)| *failed_at == at || *fault == Fault::Missing)
+        if damaged
+            .get(&object)
+            .is_some_and(|(failed_at, fault)| *failed_at == at || !matches!(fault, Fault::Corrupt(_)))
         {
             damaged.remove(&object);
         }
@@ -98,9 +112,13 @@ impl Bucket {
 }
 
 impl Files {
-    /// Sets the source of the values of stubs, and empties their cache on disk.
-    pub fn connect(&self, objects: Arc<dyn Objects>, cache: CacheOptions) -> Result<()> {
+    /// Sets the source of the values of stubs.
+    pub fn connect(&self, objects: Arc<dyn Objects>) {
         *self.bucket.objects.write() = Some(objects);
+    }
+
+    /// Starts an empty cache of cold pages on disk.
+    pub fn configure_cold_cache(&self, cache: CacheOptions) -> Result<()> {
         self.bucket.cache.configure(self.vfs(), cache)
     }
 
@@ -111,6 +129,11 @@ impl Files {
     /// Returns the fault of an object, if a read has found it missing or corrupt.
     pub fn fault_of(&self, object: &Object) -> Option<Fault> {
         self.bucket.damaged.lock().get(object).map(|(_, fault)| fault.clone())
+    }
+
+    /// See [`Objects::readers`].
+    pub fn cold_readers(&self) -> usize {
+        self.bucket.objects.read().as_ref().map_or(0, |objects| objects.readers())
     }
 
     /// Returns the size of the cache on disk.

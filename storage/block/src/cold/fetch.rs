@@ -81,6 +81,21 @@ impl Reader {
         Ok(())
     }
 
+    /// Like [`Reader::check_object`], and also reads one page: the one that has failed, or else the one that `choice`
+    /// selects.
+    pub fn probe_object(&self, choice: u64) -> Result<()> {
+        self.check_object()?;
+
+        let remote = self.remote();
+        let failed_at = self.files.bucket.failed_at(&remote.cold.object);
+        let at = failed_at.filter(|at| *at < remote.body_len).unwrap_or(choice % remote.body_len) as usize;
+        let page = remote.pages(at..at + 1);
+        let bytes = self.files.bucket.read_one(remote.cold.object, page.start as u64..page.end as u64)?;
+        self.accept_page(page.start, &bytes)?;
+        failed_at.inspect(|at| self.files.bucket.succeed(remote.cold.object, *at));
+        Ok(())
+    }
+
     /// Returns `pages` if the caches have all of them.
     fn cached_pages(&self, pages: Range<usize>) -> Result<Option<Bytes>> {
         if pages.len() <= PAGE {

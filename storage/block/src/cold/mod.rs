@@ -18,6 +18,8 @@ mod fetch;
 mod plan;
 mod remote;
 mod tables;
+#[cfg(test)]
+mod tests;
 mod write;
 
 pub(crate) use bucket::Bucket;

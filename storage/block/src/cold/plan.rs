@@ -109,6 +109,10 @@ impl Batch<'_> {
         self.bytes as u64
     }
 
+    pub fn requests(&self) -> u64 {
+        self.requests.len() as u64
+    }
+
     /// Runs the requests, and caches their pages.
     ///
     /// # Errors

@@ -121,14 +121,48 @@ impl Reader {
         Ok(table.find(extras.start as u64)?.first().map(|[_, column]| *column as usize))
     }
 
+    /// Returns the place of each column of timestamps that a stub's series has.
+    fn columns_of(&self, offsets: &Offsets) -> Result<impl Iterator<Item = (Section, usize)> + use<>> {
+        let columns = [(Section::Times, offsets.column), (Section::Extras, self.histogram_column(offsets)?)];
+        Ok(columns.into_iter().filter_map(|(section, at)| Some((section, at?))))
+    }
+
+    /// Decodes a chunk of the column whose chunks begin at `base`.
+    fn times_of(
+        &self,
+        loaded: &mut LoadedPages,
+        section: Section,
+        base: usize,
+        chunk: &Chunk,
+    ) -> Result<Vec<i64>> {
+        let start = base + chunk.at;
+        let mut times = Vec::new();
+        column::decode_chunk(self.part(loaded, section, start..start + chunk.len)?, chunk, &mut times)
+            .ok_or_else(|| self.malformed(section, start, "timestamps"))?;
+        Ok(times)
+    }
+
+    /// Returns the ascending timestamps in `range` of a stub's series, including deleted ones.
+    pub(crate) fn stub_times(&self, offsets: &Offsets, range: TimeRange) -> Result<Vec<i64>> {
+        let mut times = Vec::new();
+        for (section, at) in self.columns_of(offsets)? {
+            let mut loaded = LoadedPages::default();
+            let column = self.column_in(&mut loaded, section, at)?;
+            for chunk in &column.chunks[column.overlapping(range)] {
+                times.extend(self.times_of(&mut loaded, section, at + column.directory, chunk)?);
+            }
+        }
+
+        times.retain(|time| range.contains(*time));
+        times.sort();
+        Ok(times)
+    }
+
     /// Returns the range from the first to the last sample of a stub's series that is not `hidden`.
     pub(crate) fn visible_span(&self, offsets: &Offsets, hidden: &[TimeRange]) -> Result<Option<TimeRange>> {
-        let columns = [(Section::Times, offsets.column), (Section::Extras, self.histogram_column(offsets)?)];
         let mut spans = Vec::new();
-        for (section, at) in columns {
-            if let Some(at) = at {
-                spans.extend(self.visible_span_of_column(section, at, hidden)?);
-            }
+        for (section, at) in self.columns_of(offsets)? {
+            spans.extend(self.visible_span_of_column(section, at, hidden)?);
         }
         Ok(spans.into_iter().reduce(TimeRange::hull))
     }
@@ -146,14 +180,7 @@ impl Reader {
         let chunks = column.chunks.iter().filter(|chunk| !is_hidden(chunk.first, chunk.last));
 
         let mut visible_in = |chunk: &Chunk| -> Result<Option<TimeRange>> {
-            let start = at + column.directory + chunk.at;
-            let mut times = Vec::new();
-            column::decode_chunk(
-                self.part(&mut loaded, section, start..start + chunk.len)?,
-                chunk,
-                &mut times,
-            )
-            .ok_or_else(|| self.malformed(section, start, "timestamps"))?;
+            let mut times = self.times_of(&mut loaded, section, at + column.directory, chunk)?;
             times.retain(|time| !is_hidden(*time, *time));
             Ok(times.first().zip(times.last()).map(|(first, last)| TimeRange::new(*first, *last)))
         };

@@ -6,21 +6,24 @@ use crate::codec::CHUNK_MAX;
 use crate::format::{Footer, MAGIC, PAGE, STUB_VERSION, Section, is_page_intact};
 use crate::output::Output;
 use crate::samples::{LoadedPages, SampleCursor, Table};
+use crate::windows::{self, WindowDigests};
 use crate::{Header, Reader, Result, Staged, column};
 use disk::Vfs;
 use foldhash::HashMap;
 use model::time::union;
-use model::{SeriesKey, TimeRange};
+use model::{Samples, SeriesKey, TimeRange};
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The file of a new stub.
 pub struct Target<'a> {
     pub vfs: &'a dyn Vfs,
     pub folder: PathBuf,
     pub id: u128,
+    pub key: SeriesKey,
     /// See [`crate::Builder::keep_free`].
     pub free_min: u64,
 }
@@ -69,7 +72,7 @@ impl Reader {
         self.write_stub(remote, checksums, target).map(Some)
     }
 
-    /// Writes a copy of this stub that also lists its pending deletions. Makes no request.
+    /// Writes a copy of this stub that also lists its pending deletions. Reads the samples that they delete.
     pub fn restage_stub<'a>(&self, target: Target<'a>) -> Result<Staged<'a>> {
         let remote = self.remote().clone();
         let mut loaded = LoadedPages::uncached();
@@ -78,6 +81,7 @@ impl Reader {
     }
 
     fn write_stub<'a>(&self, mut remote: Remote, checksums: &[u8], target: Target<'a>) -> Result<Staged<'a>> {
+        let deleted = self.digests_of_deleted(target.key)?;
         let header = Header { id: target.id, ..self.footer.header };
         let path = target.folder.join(header.file_name());
         let mut output = Output::new(target.vfs, path.with_extension("tmp"), header.id);
@@ -98,19 +102,42 @@ impl Reader {
         }
 
         let mut tail = output.end_pages()?;
-        tail.extend_from_slice(self.windows());
+        tail.extend(windows::subtract(self.windows(), &deleted));
         let checksums = crc32fast::hash(&tail);
         let footer = Footer {
             version: STUB_VERSION,
             ends,
             header,
             checksums,
+            digest: self.footer.digest.map(|digest| digest - deleted.total()),
             remote: Some(remote),
             ..self.footer.clone()
         };
         tail.extend(footer.encode());
         let meta = footer.meta(&path, output.len() as usize + tail.len());
         Ok(Staged { file: output.finish(&tail)?, meta })
+    }
+
+    /// Returns the digests of the samples that only pending deletions hide. Without them, each comparison of replicas would
+    /// read the whole object.
+    fn digests_of_deleted(&self, key: SeriesKey) -> Result<WindowDigests> {
+        let before = self.with_deletions(Arc::default());
+        let mut digests = WindowDigests::new(self.footer.window_ms);
+        let mut cursor = SampleCursor::default();
+        let mut samples = Samples::default();
+
+        for (&series, ranges) in self.pending_tombstones()? {
+            let id = key.id(self.labels(series)?.as_bytes());
+            let ranges = union(ranges.iter().copied());
+            for slice in cursor.slices(&before, series)? {
+                for range in ranges.iter().filter(|range| range.overlaps(&slice)) {
+                    samples.clear();
+                    cursor.read(&before, series, range.intersection(slice), &mut samples)?;
+                    digests.add(id, &samples);
+                }
+            }
+        }
+        Ok(digests)
     }
 
     /// Appends a verified range of this file.

@@ -51,7 +51,7 @@ pub(in crate::engine) enum Merge {
 
 /// A cursor over one input block.
 pub(in crate::engine) struct Input<'a> {
-    block: &'a Arc<block::Reader>,
+    pub block: &'a Arc<block::Reader>,
     labels: block::LabelCursor<'a>,
     samples: block::SampleCursor,
     /// Number of the next series to merge.
@@ -61,8 +61,11 @@ pub(in crate::engine) struct Input<'a> {
 
 impl<'a> Input<'a> {
     pub fn new(block: &'a Arc<block::Reader>) -> Result<Input<'a>> {
-        let reading = block::SampleCursor::default();
-        let mut input = Input { block, labels: block.cursor(), samples: reading, next: 0, next_labels: None };
+        Input::with_cursor(block, block::SampleCursor::default())
+    }
+
+    pub fn with_cursor(block: &'a Arc<block::Reader>, samples: block::SampleCursor) -> Result<Input<'a>> {
+        let mut input = Input { block, labels: block.cursor(), samples, next: 0, next_labels: None };
         input.load_labels()?;
         Ok(input)
     }
@@ -162,12 +165,9 @@ impl Engine {
         done: &mut Compacted,
     ) -> Result<Merge> {
         while let Some(blocks) = self.due(shard) {
-            let bytes: u64 = blocks.iter().map(|block| block.meta().bytes).sum();
-            // The other threads merge shards of about the same size.
-            let bytes = bytes * self.options.block_threads as u64;
             if self.wal.health.check_writable().is_err()
                 || self.budget.ledger.pressure() >= Pressure::Head
-                || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)?
+                || !self.has_room_to_merge(&blocks)?
             {
                 break;
             }
@@ -193,7 +193,14 @@ impl Engine {
     /// Returns whether the shard may be summarized or cleaned: it has recently received no block before the current
     /// window, or it has too many blocks.
     fn is_quiet(&self, state: &State) -> bool {
-        self.is_quiet_for(state, self.options.compaction_quiet_ms)
+        self.is_quiet_for(state, self.quiet_ms())
+    }
+
+    /// Returns the time for which a range must have received no block before it is merged. The steps of the cold tier come
+    /// after the merges, and wait for the grace period, so with a shorter one the merges do not wait for longer.
+    pub(in crate::engine) fn quiet_ms(&self) -> u64 {
+        let grace_ms = self.cold.after_ms().map_or(u64::MAX, |_| self.options.retention_grace_ms);
+        self.options.compaction_quiet_ms.min(grace_ms)
     }
 
     fn is_quiet_for(&self, state: &State, ms: u64) -> bool {
@@ -202,18 +209,30 @@ impl Engine {
     }
 
     /// Returns the ranges that have received blocks in the last `ms`, unless the shard has too many blocks to wait.
-    fn changing(&self, state: &State, ms: u64) -> Vec<TimeRange> {
+    pub(in crate::engine) fn changing(&self, state: &State, ms: u64) -> Vec<TimeRange> {
         let may_wait = state.blocks.len() <= BLOCKS_MAX;
         state.additions.within(ms, self.clock.running_ms()).filter(|_| may_wait).collect()
     }
 
+    /// Returns the lengths of the [cells](levels::cells) of samples.
+    pub(in crate::engine) fn cells(&self) -> Vec<i64> {
+        let window_ms = self.options.block_window_ms;
+        levels::cells(window_ms, self.effective_retention_ms(), self.cold.after_ms().unwrap_or(i64::MAX))
+    }
+
+    /// Returns whether a merge of `blocks` fits on the disk. The other threads merge shards of about the same size.
+    pub(in crate::engine) fn has_room_to_merge(&self, blocks: &[Arc<block::Reader>]) -> Result<bool> {
+        let bytes: u64 = blocks.iter().map(|block| block.meta().bytes).sum();
+        self.dir.has_room(bytes * self.options.block_threads as u64, self.options.disk_reserve_bytes)
+    }
+
     /// Returns the next blocks of a shard to merge.
-    fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
-        let (cells, now) =
-            (levels::cells(self.options.block_window_ms, self.effective_retention_ms()), self.clock.now().0);
+    pub(in crate::engine) fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
+        let cells = self.cells();
+        let now = self.clock.now().0;
         let mut state = shard.state.lock();
         state.additions.retain(self.options.compaction_quiet_ms, self.clock.running_ms());
-        let changing = self.changing(&state, self.options.compaction_quiet_ms);
+        let changing = self.changing(&state, self.quiet_ms());
         let mut blocks = state.blocks.to_vec();
         let in_head = state.head.spans().clone();
         drop(state);

@@ -42,9 +42,9 @@ pub(in crate::engine) struct Candidate {
 }
 
 /// Returns the length of each compaction level's time ranges in milliseconds, ascending. A `retention_ms` of `i64::MAX`
-/// means forever.
-pub(in crate::engine) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
-    let longest = (retention_ms / PARTS_OF_RETENTION / window_ms).min(LONGEST);
+/// means forever. None is longer than `cold_after_ms`, because a block goes cold only as a whole.
+pub(in crate::engine) fn cells(window_ms: i64, retention_ms: i64, cold_after_ms: i64) -> Vec<i64> {
+    let longest = ((retention_ms / PARTS_OF_RETENTION).min(cold_after_ms) / window_ms).min(LONGEST);
     // Use powers of two, so that shorter compaction ranges nest in longer ones.
     let power = |windows: i64| if windows < 2 { 1 } else { 1 << windows.ilog2() };
     let (first, last) = (power(longest.min(FIRST)), power(longest));
@@ -76,7 +76,7 @@ pub(in crate::engine) fn choose(
 }
 
 /// Returns the cell of this length that contains `range`, if there is one.
-fn cell(range: TimeRange, length: i64) -> Option<TimeRange> {
+pub(in crate::engine) fn cell(range: TimeRange, length: i64) -> Option<TimeRange> {
     let min = range.min.0.checked_sub(range.min.0.rem_euclid(length))?;
     let cell = TimeRange::new(min, min.checked_add(length - 1)?);
     (range.max <= cell.max).then_some(cell)
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn five_years_are_a_few_dozen_blocks_written_four_times() {
-        let cells = cells(WINDOW, i64::MAX);
+        let cells = cells(WINDOW, i64::MAX, i64::MAX);
         assert_eq!(cells, [WINDOW, 16 * WINDOW, 512 * WINDOW]);
         let windows = 5 * 365 * 12;
         let (mut blocks, mut written, mut most) = (Vec::new(), 0, 0);
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_cell_above_the_limit_is_merged_in_parts_that_fit() {
-        let cells = cells(WINDOW, i64::MAX);
+        let cells = cells(WINDOW, i64::MAX, i64::MAX);
         for (window_mib, count) in [(4, 1), (20, 4), (185, 32), (600, 128), (5_000, 512)] {
             let mut blocks = Vec::new();
             let mut written = 0;
@@ -185,15 +185,18 @@ mod tests {
     fn no_block_outlives_the_retention_by_more_than_an_eighth() {
         for days in [1, 2, 7, 15, 30, 90, 400, 4_000] {
             let retention = days * 86_400_000;
-            assert!(cells(WINDOW, retention).iter().all(|&length| length <= retention / 8), "{days} days");
+            assert!(
+                cells(WINDOW, retention, i64::MAX).iter().all(|&length| length <= retention / 8),
+                "{days} days"
+            );
         }
-        assert_eq!(cells(WINDOW, 15 * 86_400_000), [WINDOW, 16 * WINDOW]);
-        assert_eq!(cells(WINDOW, 3_600_000), [WINDOW]);
+        assert_eq!(cells(WINDOW, 15 * 86_400_000, i64::MAX), [WINDOW, 16 * WINDOW]);
+        assert_eq!(cells(WINDOW, 3_600_000, i64::MAX), [WINDOW]);
     }
 
     #[test]
     fn a_little_that_comes_late_does_not_rewrite_weeks_and_much_of_it_does() {
-        let cells = cells(WINDOW, i64::MAX);
+        let cells = cells(WINDOW, i64::MAX, i64::MAX);
         let all = Candidate { range: TimeRange::new(0, 512 * WINDOW - 1), bytes: 1 << 30 };
         let late = |count: i64, bytes| (0..count).map(move |number| window(17 * number, bytes));
         let mut blocks: Vec<Candidate> = [all].into_iter().chain(late(20, 1 << 20)).collect();
@@ -211,7 +214,7 @@ mod tests {
             near in prop::collection::vec((0i64..600, 0u64..1 << 32), 0..200),
             until in any::<i64>()
         ) {
-            let cells = cells(WINDOW, i64::MAX);
+            let cells = cells(WINDOW, i64::MAX, i64::MAX);
             let far = ranges.iter().map(|&(min, length, bytes)| Candidate {
                 range: TimeRange::new(min, min.saturating_add(length)),
                 bytes,

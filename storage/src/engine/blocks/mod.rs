@@ -4,7 +4,7 @@
 pub(super) mod additions;
 pub(super) mod compact;
 pub(super) mod flush;
-mod levels;
+pub(super) mod levels;
 pub(super) mod parallel;
 pub(super) mod store;
 pub(super) mod writer;

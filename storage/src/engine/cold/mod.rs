@@ -9,11 +9,18 @@
 //! special case. Merges leave stubs alone, and cleaning rewrites only the stub.
 //!
 //! Invariants:
-//! * No step changes the shard's rows, so none needs agreement with other replicas.
+//! * No step changes the shard's rows, so none needs agreement with other replicas. Only discarding a stub does.
 //! * A local row is dropped only if an object has it, and has just answered.
 //! * Maintenance, which flushes, never waits for the bucket.
 
+mod faults;
+mod locations;
+mod ripe;
+mod settings;
 mod stubs;
 mod subtract;
+mod walk;
 
+pub use ripe::Ripe;
+pub(super) use settings::Settings;
 pub use stubs::Stub;

@@ -2,9 +2,10 @@
 //!
 //! A replica needs this if it got a stub from a peer, because none of its own blocks had the pages of the object.
 
-use crate::block::{self, Reader};
+use super::walk::walk;
+use crate::block::Reader;
 use crate::engine::Engine;
-use crate::engine::blocks::compact::{Input, Merge, merge_slice};
+use crate::engine::blocks::compact::{Input, Merge};
 use crate::engine::blocks::store::Disposal;
 use crate::engine::blocks::writer::BlockWriter;
 use crate::shard::{Change, ShardStore};
@@ -24,8 +25,10 @@ impl Engine {
     ) -> Result<bool, Error> {
         let _one_at_a_time = self.tasks.compaction.lock();
         let shard = self.shard(shard)?;
-        let (stubs, local): (Vec<_>, Vec<_>) =
+        let (mut stubs, local): (Vec<_>, Vec<_>) =
             shard.blocks().into_iter().partition(|block| block.meta().cold.is_some());
+        // The local rows may be a restore of a faulty object.
+        stubs.retain(|stub| stub.meta().span.overlaps(&range) && !self.has_fault(stub));
 
         let mut is_done = true;
         for block in local.iter().filter(|block| block.meta().span.overlaps(&range)) {
@@ -86,41 +89,14 @@ impl Engine {
         writer: &mut BlockWriter<'_>,
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<Option<usize>> {
-        let span = block.meta().span;
-        let mut local = Input::new(block)?;
-        let mut cold = stubs.iter().map(Input::new).collect::<Result<Vec<_>>>()?;
-        let [mut in_block, mut in_stubs, mut rest] = std::array::from_fn(|_| Samples::default());
+        let mut rest = Samples::default();
         let mut dropped = 0;
-
-        while let Some(labels) = local.next_labels.clone() {
-            let mut holding = Vec::new();
-            for input in &mut cold {
-                while input.next_labels.as_ref().is_some_and(|next| block::order(next, &labels).is_lt()) {
-                    input.advance()?;
-                }
-                if input.next_labels.as_ref() == Some(&labels) {
-                    holding.push(input);
-                }
-            }
-
-            let mut slices = block::Slices::default();
-            local.measure(span, &mut slices)?;
-            for input in &mut holding {
-                input.measure(span, &mut slices)?;
-            }
-
-            for slice in slices.split(span) {
-                if !go_on() {
-                    return Ok(None);
-                }
-                merge_slice(&mut [&mut local], slice, &mut in_block)?;
-                merge_slice(&mut holding, slice, &mut in_stubs)?;
-                merge::lacking(&in_stubs, &in_block, &mut rest);
-                dropped += in_block.len() - rest.len();
-                writer.add(self.key.id(labels.as_bytes()), &labels, &rest)?;
-            }
-            local.advance()?;
-        }
-        Ok(Some(dropped))
+        let end = walk(Input::new(block)?, stubs, &mut |labels, in_block, in_stubs| {
+            merge::lacking(in_stubs, in_block, &mut rest);
+            dropped += in_block.len() - rest.len();
+            writer.add(self.key.id(labels.as_bytes()), labels, &rest)?;
+            Ok(go_on())
+        })?;
+        Ok((end == Merge::Finished).then_some(dropped))
     }
 }

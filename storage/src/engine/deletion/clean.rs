@@ -7,7 +7,7 @@
 //! Exemplars and partial imports are cleaned by the deletion itself. The other steps, except for `quarantine/`, also
 //! happen in the background. Snapshots are never changed, and a file in `quarantine/` is never removed here.
 //!
-//! A stub only gets tombstones. Its labels and the values in its object stay until it is thawed.
+//! A stub only gets tombstones, for which the deleted samples are read once. Its labels and the values in its object stay until it is thawed.
 //!
 //! Cleaning frees space, so it may use the disk reserve, down to [`Engine::free_floor`].
 //!
@@ -72,6 +72,12 @@ impl Engine {
         if self.cleaned() >= applied || !quarantined.is_empty() && is_rest_clean() {
             return Ok(done);
         }
+        if let Some(stub) = self.stubs().into_iter().find(|stub| stub.has_pending_deletions) {
+            let object = stub.cold.object;
+            return refused(format!(
+                "the cold object {object} cannot be read; see `sarsen cold status`, and clean again"
+            ));
+        }
         let free = self.dir.free_bytes()?;
         refused(format!(
             "some files still contain deleted samples, because {free} free bytes are too few to rewrite them; free some space and clean again"
@@ -102,6 +108,7 @@ impl Engine {
                 Ok(Merge::Cancelled) => return Ok(Merge::Cancelled),
                 // Skip a corrupt block. The next maintenance run recovers its readable series.
                 Ok(Merge::Finished) | Err(Error::Corrupt { .. }) => {}
+                Err(Error::Cold { .. }) => {}
                 Err(Error::Disk(error)) if error.is_full() && !error.is_out_of_files() => {}
                 Err(error) => return Err(error),
             }
@@ -128,7 +135,7 @@ impl Engine {
             }
         }
         if block.meta().cold.is_some() {
-            done.written += u64::from(self.rewrite_stub(shard, &block)?);
+            done.written += u64::from(!self.has_fault(&block) && self.rewrite_stub(shard, &block)?);
             return Ok(Merge::Finished);
         }
         self.merge(shard, &[block], go_on, done)

@@ -5,8 +5,9 @@
 
 use super::select::Selected;
 use crate::block::catalog::Place;
-use crate::block::cold::Plan;
-use model::{Account, Error, TimeRange};
+use crate::block::cold::{Object, Plan};
+use model::error::COLD_BYTES_KEY;
+use model::{Account, ColdReads, Error, Share, TimeRange};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,6 +22,8 @@ pub(super) struct Prefetch(Vec<Run>);
 struct Run {
     /// Positions of the series in the selection.
     series: Range<usize>,
+    /// Maximum number of bytes that the whole query may fetch.
+    bytes_max: u64,
     /// The numbers of the stubs that were fetched. Readers of the run wait here for its requests.
     fetched: Mutex<BTreeSet<u64>>,
 }
@@ -32,8 +35,18 @@ fn cold_places(series: &Selected, range: TimeRange) -> impl Iterator<Item = &Pla
     })
 }
 
+/// Narrows the range of an [`Error::Cold`] from reading `series` to the time of its stubs.
+pub(super) fn locate(mut error: Error, series: &Selected, read: TimeRange, failed: Option<Object>) -> Error {
+    if let Error::Cold { range, .. } = &mut error {
+        let stubs = cold_places(series, read).map(|place| place.block().meta());
+        let stubs = stubs.filter(|meta| failed.is_none() || meta.cold.map(|cold| cold.object) == failed);
+        *range = stubs.map(|meta| meta.span).reduce(TimeRange::hull).unwrap_or(read);
+    }
+    error
+}
+
 impl Prefetch {
-    pub fn new(all: &[Selected]) -> Prefetch {
+    pub fn new(all: &[Selected], bytes_max: u64) -> Prefetch {
         let mut runs = Vec::new();
         let mut first = 0;
         let mut bytes = 0;
@@ -42,7 +55,7 @@ impl Prefetch {
                 bytes += meta.data_bytes().div_ceil(meta.series.max(1));
             }
             if bytes >= RUN_BYTES || bytes > 0 && index + 1 == all.len() {
-                runs.push(Run { series: first..index + 1, fetched: Mutex::default() });
+                runs.push(Run { series: first..index + 1, bytes_max, fetched: Mutex::default() });
                 first = index + 1;
                 bytes = 0;
             }
@@ -61,7 +74,7 @@ impl Prefetch {
     ) -> Result<(), Error> {
         match self.0.get(self.0.partition_point(|run| run.series.end <= index)) {
             Some(run) if cold_places(&all[index], range).next().is_some() => {
-                run.fetch(all, index, range, account)
+                run.fetch(all, index, range, account).map_err(|error| locate(error, &all[index], range, None))
             }
             _ => Ok(()),
         }
@@ -93,7 +106,14 @@ impl Run {
 
         for batch in plan.batches() {
             account.check()?;
+            let got = account.cold_reads().bytes + batch.bytes();
+            if got > self.bytes_max && account.share() == Share::Queries {
+                let what = "bytes that one query fetches from the cold tier";
+                return Err(Error::Limit { what, key: COLD_BYTES_KEY, max: self.bytes_max, got });
+            }
+
             let _memory = account.reserve(batch.bytes())?;
+            account.count_cold_reads(ColdReads { requests: batch.requests(), bytes: batch.bytes() });
             batch.fetch()?;
         }
         fetched.append(&mut stubs);

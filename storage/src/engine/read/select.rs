@@ -1,7 +1,7 @@
 //! The read path: the engine's implementation of [`Source`].
 
 use super::lru;
-use super::prefetch::Prefetch;
+use super::prefetch::{self, Prefetch};
 use super::selection::Search;
 use crate::block::catalog::{Group, Place};
 use crate::engine::Engine;
@@ -117,6 +117,7 @@ pub(in crate::engine) struct Cursors {
     oldest: usize,
     /// Number of blocks of the series that had the most.
     blocks_max: usize,
+    skips_objects: bool,
 }
 
 impl Cursors {
@@ -124,6 +125,11 @@ impl Cursors {
     const MAX: usize = 512;
     /// Number of cursors beyond those of one series, for neighbours that have begun or ended at other times.
     const SPARE: usize = 8;
+
+    /// See [`block::SampleCursor::without_objects`].
+    pub fn without_objects() -> Cursors {
+        Cursors { skips_objects: true, ..Cursors::default() }
+    }
 
     /// Returns the cursor for a place, which is at position `at` in the list of its series.
     fn get(&mut self, at: usize, place: &Place) -> &mut block::SampleCursor {
@@ -133,7 +139,8 @@ impl Cursors {
         self.last = match positions.find(|&position| self.all[position].0 == number) {
             Some(position) => position,
             None if self.all.len() < Cursors::MAX.min(self.blocks_max + Cursors::SPARE) => {
-                self.all.push(Default::default());
+                let cursor = self.skips_objects.then(block::SampleCursor::without_objects);
+                self.all.push((number, cursor.unwrap_or_default()));
                 self.all.len() - 1
             }
             None => {
@@ -243,12 +250,16 @@ impl SeriesSet for Set {
 
         let places = self.places.get_or_default();
         let (series, places) = (&self.series[index], &mut *places.borrow_mut());
+        let locate = |error: crate::Error| {
+            let failed = if let crate::Error::Cold { object, .. } = error { Some(object) } else { None };
+            prefetch::locate(error.into(), series, range, failed)
+        };
         if series.decoded_bytes_max() > self.account.negligible_bytes() {
             // The samples are decoded into parts, and then merged.
-            let bytes = 2 * series.measure(range, places)?.bytes();
+            let bytes = 2 * series.measure(range, places).map_err(locate)?.bytes();
             self.decoded.get_or(|| RefCell::new(self.account.charge(0))).borrow_mut().cover(bytes)?;
         }
-        Ok(series.read(range, places, into)?)
+        series.read(range, places, into).map_err(locate)
     }
 
     fn read_summaries(
@@ -557,8 +568,10 @@ impl Source for Engine {
         let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
-        let prefetch =
-            if self.blocks.files.is_connected() { Prefetch::new(&series) } else { Prefetch::default() };
+        let prefetch = match self.blocks.files.is_connected() {
+            true => Prefetch::new(&series, self.cold.query_bytes_max()),
+            false => Prefetch::default(),
+        };
         Ok(Box::new(Set {
             series,
             prefetch,

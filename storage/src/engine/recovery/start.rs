@@ -230,6 +230,7 @@ impl<'a> Start<'a> {
             deleted: DeletionLock::new(deleted),
             metadata: MetadataStore::new(replayed.metadata, options.metadata_max, budget),
             exemplars,
+            cold: Default::default(),
             snapshots: Default::default(),
             caches: self.caches,
             tasks,

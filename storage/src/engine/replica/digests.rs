@@ -21,7 +21,7 @@ use crate::engine::read::select::{Cursors, Selected};
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
 use model::{Digest, Error, Lane, Matcher, Samples, SeriesId, TimeRange, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of cached windows per shard, at about 100 bytes each.
@@ -430,6 +430,7 @@ impl Engine {
 
     /// Returns the digest of `range`, and reads only the samples that no known digest covers.
     fn scan(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
+        self.rewrite_stubs_in(shard, range)?;
         let mut state = shard.state.lock();
         let known = state.digests.get(range);
         if let Some(known) = known
@@ -489,7 +490,7 @@ impl Engine {
             let numbers = block.find(self.key, &shared)?;
             let mut parts = Vec::new();
             self.collector(range, false, &mut parts).block_series(block, numbers.clone(), |_| true)?;
-            digest = Digest(digest.0.wrapping_sub(read_digest(parts, &rest)?.0));
+            digest = digest - read_digest(parts, &rest)?;
             collector.block_series(block, numbers, |_| true)?;
         }
         Ok(digest + read_digest(series, &rest)?)
@@ -515,23 +516,44 @@ impl Engine {
         Ok(shared)
     }
 
+    /// See [`model::Replica::cold_digest`].
+    pub(in crate::engine) fn cold_digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Digest {
+        let stubs = shard.blocks().into_iter().filter(|block| block.meta().cold.is_some());
+        stubs.map(|stub| stub.digest(range)).sum::<Option<Digest>>().unwrap_or_default()
+    }
+
     /// See [`model::Replica::series_digests`].
     pub(in crate::engine) fn series_digests_of(
         &self,
         shard: &shard::ShardStore,
         range: TimeRange,
+        shared: Digest,
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
-        let (mut all, mut digests) = (Vec::new(), Vec::new());
+        let omits_cold = shared != Digest::default() && shared == self.cold_digest_of(shard, range);
+        let mut all = Vec::new();
+        let mut digests = Vec::new();
         let mut collector = self.collector(range, false, &mut all);
         let (head, blocks) =
             self.view_shard(shard, range, |state| collector.head_yielding(state, |head| Ok(head.slots())));
         head?;
-        blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
-        let (mut places, mut samples) = (Cursors::default(), Samples::default());
+        let (stubs, others): (Vec<_>, Vec<_>) =
+            blocks.iter().partition(|block| omits_cold && block.meta().cold.is_some());
+        others.into_iter().try_for_each(|block| collector.block(block, |_| true))?;
+        if omits_cold {
+            let listed = BTreeSet::from_iter(collector.ids());
+            stubs.into_iter().try_for_each(|stub| collector.block(stub, |id| listed.contains(&id)))?;
+        }
+
+        let mut places = Cursors::default();
+        let mut samples = Samples::default();
         all.sort_by_cached_key(Selected::place);
         for series in all {
             digests
                 .extend(series.digest(range, &mut places, &mut samples)?.map(|digest| (series.id, digest)));
+        }
+        if omits_cold {
+            let listed = digests.iter().map(|series| series.1).sum();
+            digests.push((SeriesId::OMITTED, self.digest_of(shard, range)? - listed));
         }
         digests.sort_unstable_by_key(|series| series.0);
         Ok(digests)

@@ -74,7 +74,20 @@ impl Replica for Engine {
     }
 
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error> {
-        self.series_digests_of(self.shard(shard)?, range)
+        self.series_digests_beside(shard, range, Digest::default())
+    }
+
+    fn cold_digest(&self, shard: Shard, range: TimeRange) -> Digest {
+        self.shard(shard).map_or(Digest::default(), |shard| self.cold_digest_of(shard, range))
+    }
+
+    fn series_digests_beside(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        cold: Digest,
+    ) -> Result<Vec<(SeriesId, Digest)>, Error> {
+        self.series_digests_of(self.shard(shard)?, range, cold)
     }
 
     fn export(

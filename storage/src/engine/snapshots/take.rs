@@ -61,6 +61,7 @@ impl Engine {
         self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         self.damage.copy_to(&copy)?;
+        self.copy_cold_locations(&copy)?;
         let deletions = self.deletions_for_snapshot();
         deletions.write(&copy)?;
         contents::write(&copy, (log.id(), first), deletions.needs_file(), &all)?;

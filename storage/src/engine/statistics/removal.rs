@@ -115,7 +115,7 @@ impl Engine {
     /// Measures `removal` in each of `shards`, until about `rows_max` rows are read. Omits shards that are damaged.
     pub fn measure(&self, removal: &Removal, shards: &ShardSet, rows_max: u64) -> BTreeMap<Shard, Loss> {
         let mut meter =
-            Meter { removal, kept: BTreeMap::new(), cursors: Cursors::default(), rows: 0, series: 0 };
+            Meter { removal, kept: BTreeMap::new(), cursors: Cursors::without_objects(), rows: 0, series: 0 };
         let mut all = BTreeMap::new();
         for shard in self.wanted(Some(shards)) {
             if meter.rows < rows_max || meter.series < SERIES_MIN {
@@ -189,7 +189,7 @@ impl Engine {
             let ends = [summary.first.time, summary.last.time].into_iter().take(summary.count as usize);
             ends.chain(summary.stale).any(|time| times.contains(time))
         };
-        let mut cursors = Cursors::default();
+        let mut cursors = Cursors::without_objects();
         let mut rows = Samples::default();
         for (series, range) in all.iter().flat_map(|series| ranges.iter().map(move |range| (series, *range)))
         {

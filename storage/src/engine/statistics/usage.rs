@@ -24,12 +24,15 @@ pub struct Usage {
     pub active_series: u64,
     /// Size of the samples and labels in blocks, and of the samples in memory. Deleted series do not count.
     pub bytes: u64,
+    /// The part of `bytes` that is in cold blocks.
+    pub cold_bytes: u64,
 }
 
 impl AddAssign for Usage {
     fn add_assign(&mut self, more: Usage) {
         self.active_series += more.active_series;
         self.bytes += more.bytes;
+        self.cold_bytes += more.cold_bytes;
     }
 }
 
@@ -55,7 +58,7 @@ pub(in crate::engine) fn add_sampled(
     amount: &mut Amount,
 ) -> Result<()> {
     let meta = block.meta();
-    let mut cursor = block::SampleCursor::default();
+    let mut cursor = block::SampleCursor::without_objects();
     let mut samples = Samples::default();
     for group in series.chunks(series.len().div_ceil(SAMPLED_MAX).max(1)) {
         let (series, range) = group[0];
@@ -83,7 +86,7 @@ impl Engine {
                     add(
                         sums,
                         head.index.namespace(slot),
-                        Usage { active_series, bytes: head_bytes(head, slot) },
+                        Usage { active_series, bytes: head_bytes(head, slot), cold_bytes: 0 },
                     );
                 })
             });
@@ -96,7 +99,8 @@ impl Engine {
                 // A block that cannot be read is reported as damage, and then replaced.
                 let of = |mut series: Vec<u32>| {
                     let bytes = block.retain_visible(&mut series).and_then(|()| block.bytes_of(&series));
-                    Usage { active_series: 0, bytes: bytes.unwrap_or(0) }
+                    let bytes = bytes.unwrap_or(0);
+                    Usage { active_series: 0, bytes, cold_bytes: block.meta().cold.map_or(0, |_| bytes) }
                 };
                 let _ = block.visit_lists(Some(LABEL), &mut |namespace, series| {
                     add(&mut all, namespace, of(series.to_vec()));

@@ -98,6 +98,10 @@ impl Summaries {
         deletion.outdated_summaries().filter(|_| self.settings().namespaces.keys().any(may_select))
     }
 
+    pub fn has_tiers(&self) -> bool {
+        !self.settings().resolutions.is_empty()
+    }
+
     /// Returns the longest retention of the summaries at `resolution`.
     pub fn retention_ms(&self, resolution: Resolution) -> Option<i64> {
         let settings = self.settings();
@@ -239,6 +243,8 @@ impl Engine {
                 Ok(Merge::Cancelled) => return Ok(Merge::Cancelled),
                 // The next maintenance run recovers the readable series of a damaged block.
                 Ok(Merge::Finished) | Err(Error::Corrupt { .. }) => {}
+                // These days wait for the bucket, and later ones need not.
+                Err(Error::Cold { .. }) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -135,6 +135,11 @@ impl State {
         clipped(&days, range)
     }
 
+    /// Returns the days with rows in blocks whose summaries are not up to date.
+    pub fn unsummarized_days(&self) -> Vec<TimeRange> {
+        self.unsummarized().iter().collect()
+    }
+
     fn unsummarized(&self) -> RangeSet {
         let mut days = RangeSet::default();
         let times = self.blocks.iter().flat_map(|block| times_of(block.meta().span));

@@ -121,6 +121,7 @@ fn block_stays_unless_the_object_answers_and_has_its_pages() {
     );
 
     bucket.objects.lock().insert(object, bytes);
+    engine.probe_object(object).unwrap();
     assert!(engine.subtract_stubs(object.shard, TimeRange::ALL, &mut || true).unwrap());
     assert_eq!((local_blocks(&engine).len(), &engine.stubs()[0].fault), (blocks.len() - 1, &None));
 }

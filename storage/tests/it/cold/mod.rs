@@ -1,8 +1,10 @@
 //! Tests of stubs. An engine with cold blocks must answer like one that keeps everything, or fail.
 
 mod crashes;
+mod faults;
 mod histories;
 mod requests;
+mod ripe;
 
 use crate::world::*;
 use bytes::Bytes;

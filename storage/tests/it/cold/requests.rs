@@ -2,7 +2,7 @@
 
 use super::*;
 use disk::{FaultVfs, Rng, Space, Vfs};
-use model::Matcher;
+use model::{Matcher, Sink};
 use std::path::Path;
 
 const LONG: i64 = 1 << 20;
@@ -105,4 +105,66 @@ fn cache_is_bounded_verified_and_removed_before_the_disk_is_full() {
     engine.maintain().unwrap();
     assert_eq!(metric(&engine, "b").unwrap(), expected);
     assert_eq!((cache_bytes(), engine.read_only()), (0, None));
+}
+
+#[test]
+fn comparison_of_replicas_reads_only_the_series_that_have_local_or_deleted_rows() {
+    let bucket = Arc::<Bucket>::default();
+    let (engine, _) = cold_engine(world(&CrashVfs::new()), &bucket);
+    let late = labels("b", 7);
+    let shard = engine.key().id(late.as_bytes()).shard(2);
+    let window = TimeRange::new(0, LONG - 1);
+    write(&engine, &late, &[(1, 1.0)]);
+
+    let cold = engine.cold_digest(shard, window);
+    let mut listing = Vec::new();
+    let (requests, _) = bucket.count(|| listing = engine.series_digests_beside(shard, window, cold).unwrap());
+    assert!(requests <= 2 && listing.len() == 2, "{requests} requests for {listing:?}");
+
+    let whole = engine.series_digests_beside(shard, window, Digest(cold.0 ^ 1)).unwrap();
+    let sum = |listing: &[(model::SeriesId, Digest)]| listing.iter().map(|series| series.1).sum::<Digest>();
+    assert!(whole.len() > 50 && whole.contains(&listing[1]) && sum(&whole) == sum(&listing));
+
+    delete_metric(&engine, 1, "b").unwrap();
+    let digest = engine.digest(shard, TimeRange::ALL).unwrap();
+    let known = || assert_eq!(engine.known_digests(shard, &[TimeRange::ALL]), [Some(digest)]);
+    assert_eq!(bucket.count(known), (0, 0));
+    assert_eq!(digest, sum(&engine.series_digests(shard, TimeRange::ALL).unwrap()));
+}
+
+#[test]
+fn estimates_of_removals_make_no_request() {
+    let bucket = Arc::<Bucket>::default();
+    let (engine, _) = cold_engine(world(&CrashVfs::new()), &bucket);
+    let selectors = vec![vec![Matcher::equal("__name__", "b")]];
+    let deletion = model::Deletion { number: 0, selectors, range: TimeRange::new(0, LONG - 1) };
+    let removal = storage::Removal { after: vec![deletion], ..Default::default() };
+
+    let (requests, _) = bucket.count(|| {
+        let losses = engine.measure(&removal, &model::ShardSet::all(2), u64::MAX);
+        assert_eq!(losses.values().map(|loss| loss.samples).sum::<u64>(), 60 * ROWS as u64);
+        assert!(engine.amount(TimeRange::new(0, LONG / 2)).samples > 0);
+    });
+    assert_eq!(requests, 0);
+}
+
+#[test]
+fn query_fails_before_it_fetches_more_than_its_limit() {
+    let bucket = Arc::<Bucket>::default();
+    let (engine, _) = cold_engine(world(&CrashVfs::new()), &bucket);
+    engine.limit_cold_reads(1 << 20);
+    let selection = model::Selection {
+        matchers: vec![Matcher::equal("__name__", "b")],
+        range: TimeRange::ALL,
+        series_max: usize::MAX,
+        shards: None,
+        account: engine.ledger().account(model::Share::Queries),
+    };
+
+    let set = engine.select(&selection).unwrap();
+    let (requests, _) = bucket.count(|| {
+        let error = set.read(0, TimeRange::ALL, &mut Default::default()).unwrap_err();
+        assert!(error.to_string().contains("limits.query_cold_bytes_max"), "{error}");
+    });
+    assert_eq!(requests, 0);
 }

@@ -4,11 +4,12 @@ use super::Problem;
 use super::driver::{Driver, Effect, Failure};
 use super::excuse::Excuse;
 use super::reference::{Fate, Key, Namespace, SECOND};
+use crate::outside::COLD;
 use cluster_core::backups::{Job, Stage, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn location() -> Option<String> {
-    Some("s3://bucket".to_owned())
+    Some("s3://bucket/backups".to_owned())
 }
 
 #[derive(Default)]
@@ -84,7 +85,8 @@ impl Driver {
                 } else {
                     Problem::JobFailed
                 };
-                self.expect_or(has_succeeded(job), self.backups.lost_object(job), problem, || {
+                let excuse = self.backups.lost_object(job).or(self.harmed_object(began));
+                self.expect_or(has_succeeded(job), excuse, problem, || {
                     format!("{:?}: {:?}", job.task(), job.totals.problems)
                 });
             }
@@ -211,7 +213,9 @@ impl Driver {
 
     pub fn lose_object(&mut self, part: &str) {
         self.check_pruned();
-        if let Some(path) = self.outside.bucket.find(part).pop() {
+        if let Some(path) =
+            self.outside.bucket.find(part).into_iter().rfind(|path| !path.as_ref().starts_with(COLD))
+        {
             self.outside.bucket.remove(&path);
             self.backups.lost_at = self.now();
             self.take_removed();
@@ -293,6 +297,7 @@ impl Driver {
             let series_max = self.model(ns).settings.iter().filter_map(|one| one.series_max).min();
             self.series_limit(ns, series_max)
         });
+        let limit = limit.or(self.harmed_object(self.backups.began[&job.token]));
         let has_expired = job.totals.samples == 0 && job.totals.expired_samples > 0;
         let excuse =
             self.backups.lost_object(job).or(limit).or(Excuse::ExpiredBackup.when(has_expired)).or(excuse);

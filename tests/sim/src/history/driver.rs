@@ -1,6 +1,7 @@
 //! Runs a script: advances the world, makes the calls, and keeps the model up to date.
 
 use super::backups::Backups;
+use super::cold::ColdObjects;
 use super::namespaces::{Tenant, Undo};
 use super::reference::{MINUTE, Read, SECOND};
 use super::script::{Cluster, Script, Step, settings};
@@ -44,7 +45,8 @@ effects! {
     Write, LateWrite, RepeatedWrite, Import, FailedWrite, Rejection, Throttling, Relabeling, PairWrite, Failover, Deltas,
     Creation, Recreation, Shortening, Undo, Drop, Deletion, Purge, HorizonMove, Expiry,
     Read, SummaryRead, Rollup, RollupRead, Query, CacheHit, Fragment, Recording, OrdinaryTurn, DelayedTurn, Page, Resolution,
-    Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild
+    Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild,
+    ColdBlock, ColdRead, ColdRewrite, ColdDeletion, HarmedObject, NamedObject, Discard, Fork
 }
 
 impl Effect {
@@ -59,6 +61,8 @@ impl Effect {
             Step::Replace { .. } => Some(Effect::Replacement),
             Step::Replicate { .. } => Some(Effect::Replication),
             Step::AcceptLoss { .. } => Some(Effect::AcceptedLoss),
+            Step::HarmCold { .. } => Some(Effect::HarmedObject),
+            Step::Fork {} => Some(Effect::Fork),
             _ => None,
         }
     }
@@ -125,6 +129,7 @@ pub(super) struct Driver {
     pub tenants: BTreeMap<String, Tenant>,
     pub senders: Vec<Sender>,
     pub backups: Backups,
+    pub cold: ColdObjects,
     pub undo: Option<Undo>,
     /// The running step.
     pub step: Option<Step>,
@@ -160,6 +165,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         tenants: BTreeMap::new(),
         senders: Vec::new(),
         backups: Backups::default(),
+        cold: ColdObjects::default(),
         undo: None,
         step: None,
         node: 0,
@@ -276,6 +282,10 @@ impl Driver {
             Step::Restore { ns, newer, settings } => self.restore(ns, newer, settings),
             Step::Bucket { fault, time } => *self.outside.bucket.fault.lock() = Some((fault, now + time.0)),
             Step::LoseObject { part } => self.lose_object(&part),
+            Step::Cold { after, location } => self.set_cold(after, location),
+            Step::HarmCold { corrupt, time, variant } => self.harm_cold(corrupt, time, variant),
+            Step::Clean {} => self.clean(),
+            Step::Fork {} => self.fork(),
             Step::Fault { kind, node, variant } => self.fault(kind, node, variant),
             Step::Outage { node, time } => {
                 self.inject(vec![(0, Action::Kill(node)), (time.0 as u64, Action::Start(node))])
@@ -318,6 +328,7 @@ impl Driver {
                 self.inject((0..self.cluster.nodes).flat_map(restart).collect());
             }
             self.recover();
+            self.await_cold_tier();
             for ns in self.existing() {
                 let mut outcome = Ok(());
                 if !self.await_that(|driver| {
@@ -337,6 +348,7 @@ impl Driver {
     /// Ends all faults, and waits until the replicas are equal.
     pub fn recover(&mut self) {
         self.world.heal();
+        self.put_back(i64::MAX);
         self.faults_end_ms = self.world.env.schedule.now_ms();
         self.await_that(|driver| driver.senders.iter().all(Sender::is_idle));
         self.senders.clear();
@@ -374,6 +386,7 @@ impl Driver {
                 self.follow_settings();
                 self.follow_jobs();
             }
+            self.follow_cold();
             if self.world.processes().any(|(_, process)| process.clock().doubt().is_some()) {
                 self.doubted_at = self.now();
             }
@@ -472,6 +485,13 @@ impl Driver {
     pub fn count_if(&mut self, took_effect: bool, effect: Effect) {
         if took_effect {
             self.count(format!("{effect:?}"));
+        }
+    }
+
+    /// Counts a state, which may be seen any number of times.
+    pub fn count_once(&mut self, is_seen: bool, effect: Effect) {
+        if is_seen {
+            self.effects.insert(format!("{effect:?}"), 1);
         }
     }
 

@@ -48,6 +48,8 @@ excuses! {
     Postponement: "design/guarantees.md" "No cause postpones a turn by more than `rule_wait_max`",
     MissedTurn: "use/rules.md" "Recording rules are evaluated later at the missed times",
     LostObject: "operate/backup.md" "an object that is damaged, missing or archived",
+    AbsentBucket: "operate/cold.md" "Queries that need cold values get 503",
+    HarmedObject: "operate/cold.md" "Queries and backups that need its values fail",
     KeepsLess: "operate/backup.md" "samples or summaries that the backup's settings keep, but the namespace's do not",
     SummaryConflict: "operate/backup.md" "Two summaries of one series and interval cannot be merged",
     ExpiredBackup: "operate/backup.md" "0 with a warning, or 1 if there are no others",
@@ -132,7 +134,7 @@ impl Driver {
     pub fn unavailability(&mut self, asked: Machine, began: i64, failure: &Failure) -> Option<Excuse> {
         let attempt = Attempt { machine: asked, since_ms: self.scheduled_ms(began) };
         let why = if let Failure::Unknown(why) = failure { why } else { "" };
-        Excuse::Unavailability.when(self.world.may_fail(&attempt, why))
+        Excuse::Unavailability.when(self.world.may_fail(&attempt, why)).or(self.cold_failure(began, why))
     }
 
     /// Returns the excuse of the preview of the last call, if it has warned while a node could not answer.

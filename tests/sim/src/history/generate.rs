@@ -52,10 +52,11 @@ enum Feature {
     Disasters,
     Faults,
     Moves,
+    Cold,
 }
 
 /// The features, each with the percentage of seeds that use it and its weight among their steps.
-const FEATURES: [(Feature, u64, usize); 16] = [
+const FEATURES: [(Feature, u64, usize); 17] = [
     (Feature::Basics, 100, 9),
     (Feature::Namespaces, 60, 1),
     (Feature::Retention, 50, 2),
@@ -72,6 +73,7 @@ const FEATURES: [(Feature, u64, usize); 16] = [
     (Feature::Disasters, 30, 1),
     (Feature::Faults, 65, 4),
     (Feature::Moves, 30, 1),
+    (Feature::Cold, 40, 5),
 ];
 
 struct Generator {
@@ -104,6 +106,9 @@ pub fn generate(seed: u64) -> Script {
         if generator.features.contains(&Feature::Tiers) && generator.rng.percent(70) {
             generator.downsample(ns);
         }
+    }
+    if generator.features.contains(&Feature::Cold) {
+        generator.go_cold();
     }
     while generator.steps.len() < length {
         generator.extend();
@@ -214,6 +219,37 @@ impl Generator {
         let tiers = self.tiers();
         self.set(ns, tiers);
         self.summarize(ns);
+    }
+
+    /// Imports some history, and sets the cold tier.
+    fn go_cold(&mut self) {
+        let ns = self.pick(self.namespaces()).into();
+        let every = self.span(MINUTE, &[50, 300]);
+        self.steps.push(Step::Write {
+            ns,
+            series: 4,
+            count: 40,
+            every,
+            ago: Span(0),
+            value: 30,
+            replica: None,
+            import: true,
+        });
+        let cold = Step::Cold { after: Some(self.span(HOUR, &[8, 24, 72])), location: self.pick(&[0, 0, 1]) };
+        self.steps.push(cold);
+        self.cool();
+    }
+
+    /// Gives the nodes an occasion to move blocks, which other steps may interrupt.
+    fn cool(&mut self) {
+        self.steps.push(Step::Flush { node: None });
+        if self.rng.percent(40) {
+            let time = self.span(SECOND, &[6, 11, 20]);
+            self.steps.push(Step::Wait { time });
+            self.extend();
+        }
+        let time = self.span(SECOND, &[30, 45]);
+        self.steps.push(Step::Wait { time });
     }
 
     /// Gives the nodes an occasion to summarize, and to move the horizon.
@@ -383,6 +419,31 @@ impl Generator {
                 Step::Fault { kind: *self.rng.pick(&self.faults), node, variant: self.rng.below(100) }
             }
             (Feature::Faults, _) => Step::Outage { node, time: self.span(SECOND, &[5, 20, 45]) },
+            (Feature::Cold, 0) => return self.go_cold(),
+            (Feature::Cold, 1) => Step::Cold { after: None, location: 0 },
+            (Feature::Cold, 2..4) => {
+                let time = self.pick(&[None, Some(Span(5 * SECOND)), Some(Span(40 * SECOND))]);
+                let harm =
+                    Step::HarmCold { corrupt: self.rng.percent(50), time, variant: self.rng.below(100) };
+                self.steps.push(harm);
+                Step::Read { ns }
+            }
+            (Feature::Cold, 4..6) => {
+                use BucketFault::*;
+                let fault = self.pick(&[Slow, Flaky, Unreachable, Corrupting]);
+                let time = self.span(SECOND, &[5, 20, 45]);
+                self.steps.push(Step::Bucket { fault, time });
+                if self.rng.percent(50) {
+                    self.go_cold();
+                }
+                Step::Read { ns }
+            }
+            (Feature::Cold, 6) if self.nodes == 1 && self.rng.percent(50) => Step::Fork {},
+            (Feature::Cold, 6) => Step::Clean {},
+            (Feature::Cold, _) => {
+                self.cool();
+                Step::Read { ns }
+            }
             (Feature::Moves, 0..3) => Step::Replicate { factor: self.pick(&[2, 2, 3, 4]) },
             (Feature::Moves, _) => Step::Replace {
                 node,

@@ -10,6 +10,7 @@
 
 mod backups;
 mod calm;
+mod cold;
 mod driver;
 mod excuse;
 mod failovers;

@@ -63,6 +63,10 @@ problems! {
         /// A purge neither counts nor removes hidden samples while some namespace is downsampled.
         PurgeSkipsHiddenSamples,
         LostSettingsStopRestore,
+        /// Long after the faults, the replicas' stubs are not those of the catalogue, or an object is still on its way.
+        ColdTierUnsettled,
+        /// An object that a stub needs is missing or corrupt, and the status does not name it.
+        ColdFaultUnnamed,
         RestoreOmitsSamples,
         RestoreOmitsSettings,
         RestoreOmitsExpired,
@@ -115,6 +119,12 @@ problems! {
         PruneDamagesKeptBackup,
         /// No other backup has samples that were lost with their nodes.
         PruneRemovesLastCopy,
+        /// A replica has the stub of an object that the cluster has deleted.
+        ColdObjectDeletedInUse,
+        /// A fork has deleted or added an object in the folder of its original.
+        ForkChangesOriginal,
+        /// The folder of a cluster has an object that its catalogue lacks.
+        ColdObjectLeaked,
     }
 }
 

@@ -61,7 +61,8 @@ impl Driver {
     ) -> Result<T, Failure> {
         let began = self.now();
         let name = ns.to_owned();
-        let answer = self.call(node, async move |server| server.read(&name, work).await);
+        let answer = self
+            .count_cold_read(|driver| driver.call(node, async move |server| server.read(&name, work).await));
         if self.view.namespace_named(ns).is_some() {
             let excuse = answer.as_ref().err().and_then(|failure| self.unavailability(node, began, failure));
             self.expect_or(answer.is_ok(), excuse, Problem::ReadDisturbed, || {

@@ -162,6 +162,23 @@ pub enum Step {
     LoseObject {
         part: String,
     },
+    /// Sets the cold tier to one of several locations, or turns it off if there is no `after`.
+    Cold {
+        after: Option<Span>,
+        #[serde(default)]
+        location: u8,
+    },
+    /// Removes or corrupts a cold object. It is put back after `time`. Without that, it is discarded once it is named.
+    HarmCold {
+        #[serde(default)]
+        corrupt: bool,
+        time: Option<Span>,
+        variant: u64,
+    },
+    /// Removes deleted samples from all files, including cold objects.
+    Clean {},
+    /// Restarts a single node as a fork, whose original keeps needing its cold objects.
+    Fork {},
     /// Begins a fault, which ends by itself. `variant` determines its length and details.
     Fault {
         kind: FaultKind,

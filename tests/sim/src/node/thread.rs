@@ -47,6 +47,12 @@ pub async fn blocking<T: 'static>(work: impl FnOnce() -> T + 'static) -> T {
 
 /// Suspends the calling work until `future` completes.
 pub fn complete(mut future: Pin<&mut dyn Future<Output = ()>>) {
+    // A ranged read of the bucket is answered at once, and may come from a chore or a check.
+    if CURRENT.with_borrow(Option::is_none)
+        && future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    {
+        return;
+    }
     loop {
         let (yielder, waker) = CURRENT.with_borrow(Clone::clone).expect("BUG: a task blocks");
         if future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {

@@ -4,7 +4,7 @@ mod alertmanager;
 mod bucket;
 
 pub use alertmanager::Alerts;
-pub use bucket::{Bucket, BucketFault};
+pub use bucket::{Bucket, BucketFault, COLD};
 
 use crate::machine::EPOCH_MS;
 use crate::node::Host;

@@ -135,6 +135,9 @@ planted! {
     scripted_series_below_the_limit_are_accepted: RejectBelowLimit;
     scripted_the_series_limit_holds_on_several_nodes: IgnoreLimitInCluster;
     scripted_a_complete_restore_reports_no_problem: ReportFalseGap;
+    scripted_a_block_stays_until_its_object_is_verified: DropBeforeProof;
+    scripted_an_object_stays_while_a_replica_has_its_stub: DeleteObjectInUse;
+    scripted_a_fork_deletes_no_object_of_its_original: ForkOwnsObjects;
     a_block_of_others_is_checked_page_by_page: TrustSender;
     a_block_of_others_is_durable_before_it_is_visible: ShowUnsynced;
     a_replica_keeps_what_it_acknowledges: DropByOwnClock;

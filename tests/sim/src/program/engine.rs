@@ -50,6 +50,10 @@ fn read_block(
 ) -> Result<Vec<(SeriesId, i64, Value)>, storage::Error> {
     let block = Reader::open(&Files::new(vfs, 0), path)?;
     block.verify(key)?;
+    if block.meta().cold.is_some() {
+        // Only histories have stubs, and the reference model checks their rows.
+        return Ok(Vec::new());
+    }
     let mut samples = Samples::default();
     let mut all = Vec::new();
     for series in 0..block.series_count() {

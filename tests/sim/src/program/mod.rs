@@ -71,6 +71,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
         join: (0..swarm.nodes).filter(|_| !founds).map(address).collect(),
         zone: char::from(b'a' + swarm.zones[out.me] as u8).to_string().parse().expect("BUG: a zone's name"),
         standby: swarm.is_fetched(out.me),
+        fork: out.env.fork.clone(),
         replication_factor: swarm.replication_factor,
         shards: swarm.shards,
         write_timeout: WRITE_TIMEOUT,

@@ -31,6 +31,7 @@ pub struct Server {
     pub ruler: Arc<Ruler>,
     pub rule_metrics: rules::ruler::Metrics,
     pub backups: Arc<backup::Service>,
+    pub cold: Arc<backup::cold::Tier>,
     seen: remote_write::Seen,
     stop: watch::Sender<bool>,
     stop_loops: Mutex<Option<Pending<()>>>,
@@ -47,6 +48,8 @@ pub(super) fn settings() -> Settings {
         write_timeout: 2 * WRITE_TIMEOUT,
         query_timeout: READ_TIMEOUT,
         query_fetch_bytes_max: 1 << 30,
+        query_cold_bytes_max: 1 << 30,
+        cold_cache_bytes_max: 256 << 10,
         lookup_names_max: 100_000,
         series_created_rate_max: 100_000,
         series_created_burst_max: 100_000,
@@ -111,11 +114,13 @@ impl Process {
             scratch: Path::new(DATA).join("backup.tmp"),
             stopped,
         });
+        let cold = backup::cold::Tier::new(backups.clone());
+        self.spawn(cold.clone().run());
         self.spawn(ruler.clone().run());
         self.spawn(backups.clone().run());
         let seen = Default::default();
         self.program.server =
-            Some(Rc::new(Server { node, db, ruler, rule_metrics, backups, seen, stop, stop_loops }));
+            Some(Rc::new(Server { node, db, ruler, rule_metrics, backups, cold, seen, stop, stop_loops }));
     }
 }
 

@@ -10,6 +10,18 @@ const CELL_MS: i64 = 32 * 3_600_000;
 
 /// Writes `series` series with a random value every 15 s for about `days` days, in merged blocks. Returns their size.
 pub fn write(dir: &Path, shards: u32, series: u64, days: i64) -> u64 {
+    write_with(dir, shards, series, days, |_| "m".to_owned(), |random| random as f64)
+}
+
+/// Like [`write`], with the metric of each series' number, and the value for each random number.
+pub fn write_with(
+    dir: &Path,
+    shards: u32,
+    series: u64,
+    days: i64,
+    metric: fn(u64) -> String,
+    value: fn(u64) -> f64,
+) -> u64 {
     let random = || u128::from(disk::Vfs::unique(&disk::RealVfs));
     let options = storage::Options { shards, compaction_quiet_ms: 0, ..storage::Options::new(dir, random) };
     let clock = Arc::new(|| Timestamp(now_ms()));
@@ -18,10 +30,11 @@ pub fn write(dir: &Path, shards: u32, series: u64, days: i64) -> u64 {
     for cell in last - (days * 24 / 32).max(1)..last {
         for number in 0..series {
             let labels =
-                Labels::from_pairs([("__name__", "m"), ("number", &*number.to_string())]).expect("labels");
+                Labels::from_pairs([("__name__", &*metric(number)), ("number", &*number.to_string())])
+                    .expect("labels");
             let timestamps: Vec<i64> = (cell * CELL_MS..(cell + 1) * CELL_MS).step_by(15_000).collect();
             let values =
-                timestamps.iter().map(|time| (mix(mix(number) ^ *time as u64) as f64).to_bits()).collect();
+                timestamps.iter().map(|time| value(mix(mix(number) ^ *time as u64)).to_bits()).collect();
             let one = BatchSeries {
                 id: engine.key().id(labels.as_bytes()),
                 checked: true,

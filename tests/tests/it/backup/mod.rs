@@ -18,12 +18,12 @@ use tests::random::{mix, now_ms};
 use tests::until::until;
 use tests::wire::{Buckets, Series, histogram, v1};
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
+pub(crate) const MINUTE: i64 = 60_000;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
 const NAMESPACES: &str = "/api/v1/admin/namespaces";
 
-fn settings(more: Vec<(&'static str, String)>) -> Settings {
+pub(crate) fn settings(more: Vec<(&'static str, String)>) -> Settings {
     let usual = [("SARSEN_HTTP_DELETE_SERIES", "yes"), ("SARSEN_SHARDS", "16")];
     Settings {
         environment: usual.map(|(name, value)| (name, value.to_owned())).into_iter().chain(more).collect(),
@@ -31,7 +31,7 @@ fn settings(more: Vec<(&'static str, String)>) -> Settings {
 }
 
 /// Starts a cluster of `count` nodes in a new folder of `dir`.
-fn start(dir: &Path, count: usize, settings: &Settings) -> Cluster {
+pub(crate) fn start(dir: &Path, count: usize, settings: &Settings) -> Cluster {
     let dir = tempfile::tempdir_in(dir).expect("a folder can be made").keep();
     if count > 1 {
         return Cluster::start_with(&dir, count, settings);
@@ -42,7 +42,7 @@ fn start(dir: &Path, count: usize, settings: &Settings) -> Cluster {
 }
 
 /// Runs `sarsen backup` with space-separated arguments. Returns its JSON output, or its errors if it fails.
-fn backup(client: &Client, arguments: &str) -> Result<Value, String> {
+pub(crate) fn backup(client: &Client, arguments: &str) -> Result<Value, String> {
     let mut command = Command::new(binary());
     command.arg("backup").args(arguments.split(' ')).args(["--output", "json", "--url", client.url()]);
     let output = command.output().expect("the command starts");
@@ -73,7 +73,7 @@ fn is_midway(job: &Value) -> bool {
     job["shards_done"] != 0
 }
 
-fn write(client: &Client, series: &[Series]) {
+pub(crate) fn write(client: &Client, series: &[Series]) {
     let body = v1::request(series).snappy();
     until("a write", BOUND, || {
         let answer = client.send("POST", "/api/v1/write", &[], &body)?;
@@ -83,7 +83,7 @@ fn write(client: &Client, series: &[Series]) {
 }
 
 /// Writes 100 series with a random value for each minute of `times`, and one series of histograms.
-fn fill(client: &Client, metric: &str, times: std::ops::Range<i64>) {
+pub(crate) fn fill(client: &Client, metric: &str, times: std::ops::Range<i64>) {
     let times = || times.clone().step_by(MINUTE as usize);
     let floats = |number: u64| {
         let sample = |series: Series, time| series.sample(time, mix(mix(number) ^ time as u64) as f64);
@@ -94,14 +94,14 @@ fn fill(client: &Client, metric: &str, times: std::ops::Range<i64>) {
     write(client, &(0..100).map(floats).chain([histograms]).collect::<Vec<_>>());
 }
 
-fn delete(client: &Client, fields: &[(&str, &str)]) {
+pub(crate) fn delete(client: &Client, fields: &[(&str, &str)]) {
     let answer = client.form("/api/v1/admin/tsdb/delete_series", fields).expect("an answer");
     assert_eq!(answer.status, 204, "{answer:?}");
 }
 
 /// Returns the number of series and a digest of the result of a query at the time `at_ms`. A node's own digests cannot
 /// be compared between clusters, because each has its own series ids.
-fn digest(client: &Client, query: &str, at_ms: i64) -> (usize, u32) {
+pub(crate) fn digest(client: &Client, query: &str, at_ms: i64) -> (usize, u32) {
     let time = (at_ms as f64 / 1e3).to_string();
     let data =
         until("an answer", BOUND, || client.data("/api/v1/query", &[("query", query), ("time", &time)]));
@@ -112,6 +112,6 @@ fn digest(client: &Client, query: &str, at_ms: i64) -> (usize, u32) {
 }
 
 /// Writes a node's samples to blocks.
-fn flush(node: &Member) {
+pub(crate) fn flush(node: &Member) {
     node.client.data("/api/v1/admin/tsdb/snapshot", &[]).expect("a snapshot");
 }

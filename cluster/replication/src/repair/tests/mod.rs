@@ -355,7 +355,7 @@ proptest! {
         let series: Vec<SeriesId> = ids.into_iter().map(SeriesId).collect();
         let ask = match which {
             0 => RepairQuery::Digests(times.iter().map(range).collect()),
-            1 => RepairQuery::Series { range: range(&times[0]), from: SeriesId(7) },
+            1 => RepairQuery::Series { range: range(&times[0]), from: SeriesId(7), cold: Digest::default() },
             2 => RepairQuery::Sums(times.iter().map(range).collect()),
             _ => RepairQuery::Export { range: range(&times[0]), series: series.clone() },
         };
@@ -653,7 +653,7 @@ impl Alone {
                     return Some((token, RepairRequest::decode(&request).unwrap()));
                 }
                 Effect::Work { token, local: RepairWork::Digests { ranges, .. } } => {
-                    let done = Done::Digests(vec![Digest::default(); ranges.len()]);
+                    let done = Done::Digests(vec![Default::default(); ranges.len()]);
                     self.step(Event::Done { token, done });
                 }
                 Effect::Work { token, local: RepairWork::Differ { .. } } => {
@@ -845,7 +845,8 @@ fn the_format_page_shows_the_bytes_that_are_sent() {
         |ask| hex(RepairRequest { epoch: 3, timeout_ms: 30_000, shard: Shard(5), ask, id: None }.encode());
     let shown = [
         request(RepairQuery::Digests(vec![range])),
-        request(RepairQuery::Series { range, from: SeriesId(9) }),
+        request(RepairQuery::Series { range, from: SeriesId(9), cold: Digest::default() }),
+        request(RepairQuery::Series { range, from: SeriesId(9), cold: Digest(3) }),
         request(RepairQuery::Export { range, series: vec![SeriesId(9)] }),
         hex(RepairRequest {
             epoch: 3,
@@ -906,7 +907,7 @@ fn what_is_about_to_expire_is_not_compared_whoever_says_how_long_it_is_kept() {
                     Event::Answer { token, reply: Reply::Digests(vec![seen; ranges.len()]).encode().into() }
                 }
                 Effect::Work { token, local: RepairWork::Digests { ranges, .. } } => {
-                    Event::Done { token, done: Done::Digests(vec![Digest::default(); ranges.len()]) }
+                    Event::Done { token, done: Done::Digests(vec![Default::default(); ranges.len()]) }
                 }
                 other => panic!("{other:?}"),
             };

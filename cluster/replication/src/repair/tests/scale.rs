@@ -89,7 +89,7 @@ fn retries_and_further_pages_are_answered_from_one_scan() {
     drop(replica.append(&Arc::new(batch), AppendOptions::replicated(0)).unwrap());
     let server = Server::default();
     let page = |replica: &Memory, id, from| {
-        let ask = RepairQuery::Series { range: TimeRange::ALL, from };
+        let ask = RepairQuery::Series { range: TimeRange::ALL, from, cold: Default::default() };
         let request =
             RepairRequest { epoch: view.epoch(), timeout_ms: 1, shard: Shard(0), ask, id: Some(id) };
         let (reply, _) = server.serve(0, &view, replica, NodeId(2), &request.encode()).unwrap();

@@ -86,6 +86,8 @@ const KINDS: &[Kind] = &[
     Kind("reads", WHOLE, WHOLE),
     Kind("acts", WHOLE, WHOLE),
     Kind("summarized", WHOLE, WHOLE),
+    Kind("cold-cache", WHOLE, WHOLE),
+    Kind("cold-locations", WHOLE, WHOLE),
     Kind("snapshots/**", WHOLE, WHOLE),
     Kind("**.tmp", WHOLE, WHOLE),
 ];

@@ -10,6 +10,8 @@ use tests::until::until;
 use tests::wire::Message;
 
 const DAY_MS: i64 = 86_400_000;
+/// Time by which the samples of `cold` are older than the others.
+const COLD_AGE_MS: i64 = 25 * DAY_MS;
 /// Number of series of each metric.
 const SERIES: u64 = 20;
 const NAMESPACES: &str = "/api/v1/admin/namespaces";
@@ -31,7 +33,7 @@ pub struct Scene {
     pub cluster: Cluster,
     /// The time of the samples. Those of `rotten` are ten days older.
     time_ms: i64,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 /// The state of an answer that has nothing wrong in it.
@@ -82,7 +84,7 @@ impl Scene {
         }
         cluster.await_voters(nodes);
 
-        let mut scene = Scene { cluster, time_ms: yesterday() - DAY_MS, _dir: dir };
+        let mut scene = Scene { cluster, time_ms: yesterday() - DAY_MS, dir };
         scene.open_gap();
         scene.fill();
         scene.cluster.nodes.iter_mut().for_each(Member::kill);
@@ -132,12 +134,30 @@ impl Scene {
         self.cluster.nodes.iter_mut().for_each(Member::await_ready);
     }
 
+    /// Makes a stub of the metric `cold`, and reads it into the cache.
+    fn go_cold(&self) {
+        let first = &self.cluster.nodes[0];
+        let settings = serde_json::json!({ "location": self.dir.path().join("cold"), "after": "15d" });
+        post(&first.client, "/api/v1/admin/cold/set", &settings.to_string());
+        import_to_all(first, &samples("cold", self.time_ms - COLD_AGE_MS));
+        self.flush();
+        until("a page in the cache", BOUND, || {
+            count(first, "cold", self.time_ms - COLD_AGE_MS)?;
+            fs::metadata(self.data().join("cold-cache"))
+                .ok()
+                .filter(|file| file.len() > 0)
+                .ok_or("none".into())
+        });
+    }
+
     fn fill(&mut self) {
         let first = &self.cluster.nodes[0];
         post(&first.client, NAMESPACES, SETTINGS);
         import_to_all(first, &(samples("flushed", self.time_ms) + &samples("secret", self.time_ms)));
         self.flush();
         self.await_file("summarized");
+
+        self.go_cold();
 
         // The deleted samples stay in a block and in the log.
         import_to_all(first, &samples("secret", self.time_ms + 1));
@@ -192,6 +212,8 @@ impl Scene {
             let (response, found) = count(node, metric, self.time_ms)?;
             answers.push(judge(&response, found, SERIES));
         }
+        let (response, found) = count(node, "cold", self.time_ms - COLD_AGE_MS)?;
+        answers.push(judge(&response, found, SERIES));
         let response = ask(node, "/api/v1/query_exemplars", &[("query", "traced")])?;
         answers.push(judge(&response, response["data"].as_array().unwrap().len() as u64, 1));
         Ok(answers)
