@@ -65,6 +65,9 @@ pub enum Error {
     /// The database cannot use a setting, such as the location of backups.
     #[error(transparent)]
     Setting(database::Error),
+    /// The database does not know the endpoint of the cold tier.
+    #[error("this release of the database has no cold tier: upgrade spec.image, or remove spec.cold")]
+    NoColdTier,
 }
 
 impl Error {
@@ -91,6 +94,7 @@ impl Error {
             Error::Kube(kube::Error::Api(status)) => Some(status.message.clone()),
             Error::Database(database::Error::Refused { .. })
             | Error::NoCertManager
+            | Error::NoColdTier
             | Error::Mutated(_)
             | Error::Setting(_) => Some(self.to_string()),
             _ => None,
@@ -99,8 +103,18 @@ impl Error {
 
     /// Returns whether the error is permanent: a retry would fail until the user changes something.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Error::Setting(_))
+        matches!(self, Error::Setting(_) | Error::NoColdTier)
             || matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
+    }
+}
+
+/// Replaces the 404 with which an older database answers a request about the cold tier.
+fn explain_missing_cold_tier(error: Error) -> Error {
+    match error {
+        Error::Setting(database::Error::Refused { status: hyper::StatusCode::NOT_FOUND, .. }) => {
+            Error::NoColdTier
+        }
+        other => other,
     }
 }
 
@@ -491,6 +505,14 @@ impl Executor<'_> {
                 });
                 return self.call_one("backups/schedule", body).await;
             }
+            Request::Cold(cold) => {
+                let body = json!(::api::SetCold {
+                    location: Some(cold.location.clone()),
+                    after: Some(cold.after.to_string()),
+                    dry_run: false,
+                });
+                return self.call_one("cold/set", body).await.map_err(explain_missing_cold_tier);
+            }
             Request::Tenancy(mode) => return self.call_one("tenancy", json!({ "mode": mode })).await,
             Request::Cancel { job } => (&*format!("jobs/{job}/cancel"), json!({})),
             Request::Add { node } => ("cluster/add", json!({ "node": node, "by": by })),
@@ -637,6 +659,19 @@ mod tests {
     use super::*;
     use hyper::StatusCode;
     use kube::core::Status;
+
+    #[test]
+    fn rejected_cold_tier_is_reported_and_backs_off() {
+        for (status, message, expected) in [
+            (StatusCode::NOT_FOUND, "no such endpoint", "has no cold tier: upgrade spec.image"),
+            (StatusCode::CONFLICT, "upgrade all nodes", "upgrade all nodes"),
+        ] {
+            let refused = database::Error::Refused { url: "u".into(), status, message: message.into() };
+            let error = explain_missing_cold_tier(Error::Setting(refused));
+            assert!(error.is_permanent() && !error.is_outdated(), "{error}");
+            assert!(error.refusal().unwrap().contains(expected), "{error}");
+        }
+    }
 
     #[test]
     fn errors_caused_by_stale_state_are_not_failures() {

@@ -1,7 +1,7 @@
 //! The parts of a plan: actions, deferrals and Events.
 
 use super::observed::{Leaving, Scaled, Schedule, Shared};
-use operator_resources::{RestoreFrom, Template};
+use operator_resources::{Cold, RestoreFrom, Template};
 use std::fmt;
 
 /// One step of a plan. Actions are idempotent. They carry the observed epoch, or the `uid` of the PVC or pod, as a
@@ -145,6 +145,8 @@ pub enum Request {
     Restore(RestoreFrom),
     /// Sets or ends the schedule of backups.
     Schedule(Option<Schedule>),
+    /// Turns the cold tier on, or changes its setting.
+    Cold(Cold),
     /// Sets the meaning of the tenant header.
     Tenancy(String),
 }
@@ -162,6 +164,7 @@ impl Action {
                     | Request::Cancel { .. }
                     | Request::Restore(_)
                     | Request::Schedule(_)
+                    | Request::Cold(_)
                     | Request::Tenancy(_)
             ),
             _ => false,
@@ -199,7 +202,9 @@ impl Action {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",
             Action::Admin(Request::ReplicationFactor { .. }) => "",
-            Action::Admin(Request::Restore(_) | Request::Schedule(_) | Request::Tenancy(_)) => "",
+            Action::Admin(
+                Request::Restore(_) | Request::Schedule(_) | Request::Cold(_) | Request::Tenancy(_),
+            ) => "",
             // Objects of several kinds have the cluster's name.
             Action::Apply(object) | Action::DeleteShared(object) | Action::Mark(object) => {
                 &format!("{}/{}", object.kind, object.name)
@@ -255,6 +260,7 @@ impl Action {
             Action::Admin(Request::ReplicationFactor { .. }) => "database_replication_factor",
             Action::Admin(Request::Restore(_)) => "database_restore",
             Action::Admin(Request::Schedule(_)) => "database_schedule",
+            Action::Admin(Request::Cold(_)) => "database_cold",
             Action::Admin(Request::Tenancy(_)) => "database_tenancy",
         }
     }
@@ -302,6 +308,9 @@ impl fmt::Display for Action {
             Action::Admin(Request::Restore(from)) => write!(f, "restore the database from {}", from.location),
             Action::Admin(Request::Schedule(Some(it))) => write!(f, "schedule backups to {}", it.location),
             Action::Admin(Request::Schedule(None)) => f.write_str("end the schedule of backups"),
+            Action::Admin(Request::Cold(it)) => {
+                write!(f, "set the cold tier to {} after {}", it.location, it.after)
+            }
             Action::Admin(Request::Tenancy(mode)) => write!(f, "set the tenancy to {mode}"),
         }
     }

@@ -34,6 +34,7 @@ mod autoscale;
 mod backup;
 mod budget;
 mod check;
+mod cold;
 mod collect;
 mod creation;
 mod deletion;
@@ -195,6 +196,8 @@ fn advance(draft: &mut Draft) {
     if let Some(surplus) = observed.wanted.surplus.first().filter(|_| !draft.is_disruptive()) {
         draft.act(Action::DeleteShared(surplus.clone()));
     }
+    // Last, because the request lasts until every node has tried the location.
+    cold::advance(draft);
 }
 
 /// Applies `spec.tenancy`. A restore brings the backup's settings, so this waits for its end.

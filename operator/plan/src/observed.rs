@@ -8,7 +8,7 @@ use super::affinity::Affinity;
 use super::budget::Budget;
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use operator_resources::{ClusterSpec, ClusterStatus, Lose, Template};
+use operator_resources::{ClusterSpec, ClusterStatus, Cold, Lose, Template};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -471,6 +471,7 @@ pub struct Database {
     /// Whether this operator holds the lease that entitles it to heal the database.
     pub holds_lease: bool,
     pub backups: Backups,
+    pub cold: ColdTier,
     pub verdict: Verdict,
     /// Read only if the spec sets it.
     pub tenancy: Option<String>,
@@ -510,6 +511,17 @@ pub enum Impairment {
     /// For example, the node has damaged samples, or stores no new series.
     Partial,
     ReadOnly,
+}
+
+/// The state of a database's cold tier.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ColdTier {
+    /// `None` while the tier is off.
+    pub setting: Option<Cold>,
+    /// A description of the missing and corrupt objects.
+    pub loss: Option<String>,
+    /// The reason why a node cannot use a location.
+    pub failure: Option<String>,
 }
 
 /// The state of a database's backups.

@@ -7,9 +7,9 @@ use super::drill;
 use super::evidence::{Kind, Remedy, is_gone_for_good, trouble};
 use super::instances::{Instance, Role, group_of};
 use super::machines::{self, Protection};
-use super::observed::{Database, Ms, NodeState, Observed, Restore, Verdict};
+use super::observed::{ColdTier, Database, Ms, NodeState, Observed, Restore, Verdict};
 use super::quantity::format_bytes;
-use super::{autoscale, backup, factor, refill, restart, rollout, storage};
+use super::{autoscale, backup, cold, factor, refill, restart, rollout, storage};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use operator_resources::names::serial_of;
@@ -42,12 +42,14 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
 /// Status message of a ready cluster.
 const READY_MESSAGE: &str = "every instance is ready, and every shard has its copies";
 /// The reasons of conditions that also give an Event when they appear, each with whether that is a warning.
-const ANNOUNCED: [(&str, bool); 7] = [
+const ANNOUNCED: [(&str, bool); 9] = [
     ("MaximumReached", true),
     ("NoMachine", true),
     ("ReadOnly", true),
     ("RestoreSkipped", true),
     ("BackupFailed", true),
+    ("ColdObjectLost", true),
+    ("ColdTierFailed", true),
     ("ToleratesRemoval", true),
     ("NoSpare", false),
 ];
@@ -484,6 +486,20 @@ impl StatusBuilder<'_, '_> {
                 None => unknown("BackupFailing", "DatabaseSilent"),
                 Some(Some(why)) => yes("BackupFailing", "BackupFailed", &why),
                 Some(None) => no("BackupFailing", "None", "no backup has failed since the last good one"),
+            });
+        }
+        if spec.cold.is_some() || database.is_some_and(|it| it.cold != ColdTier::default()) {
+            list.push(match (database.map(|it| &it.cold), cold::refusal(self.draft)) {
+                (None, _) => unknown("ColdTierFailing", "DatabaseSilent"),
+                (Some(ColdTier { loss: Some(why), .. }), _) => yes("ColdTierFailing", "ColdObjectLost", why),
+                (_, Some(why)) => yes("ColdTierFailing", "Refused", why),
+                (Some(ColdTier { failure: Some(why), .. }), _) => {
+                    yes("ColdTierFailing", "ColdTierFailed", why)
+                }
+                (Some(tier), _) if spec.cold.is_some() && tier.setting != spec.cold => {
+                    no("ColdTierFailing", "Pending", "spec.cold is not applied yet")
+                }
+                _ => no("ColdTierFailing", "None", "no node reports a problem with the cold tier"),
             });
         }
         let whole = self.verdict() == Some(&Verdict::Safe)

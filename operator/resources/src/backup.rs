@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A bucket and a path, in the spelling in which the database reports them.
-const LOCATION: &str = r"^(s3|gs|az)://[-._a-zA-Z0-9]+(/[-._a-zA-Z0-9]+)*$";
+pub(super) const LOCATION: &str = r"^(s3|gs|az)://[-._a-zA-Z0-9]+(/[-._a-zA-Z0-9]+)*$";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

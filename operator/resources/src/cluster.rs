@@ -1,6 +1,6 @@
 //! The `SarsenCluster` resource, which describes one database.
 
-use super::{Backup, ClusterStatus, Grace, RestoreFrom, Security, Span, schema};
+use super::{Backup, ClusterStatus, Cold, Grace, RestoreFrom, Security, Span, schema};
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
@@ -47,6 +47,11 @@ oldSelf.status.groups.exists(g, g.name == n.name \
 == (has(o.storage) ? (has(o.storage.storageClassName) ? o.storage.storageClassName : '-') \
 : (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '-'))))";
 
+/// CEL rule: neither the location of the cold tier nor that of backups contains the other.
+const SEPARATE_LOCATIONS: &str = "!has(self.cold) || !has(self.backup) \
+|| !((self.cold.location + '/').startsWith(self.backup.location + '/') \
+|| (self.backup.location + '/').startsWith(self.cold.location + '/'))";
+
 /// The desired state of a Sarsen database.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -76,6 +81,7 @@ oldSelf.status.groups.exists(g, g.name == n.name \
 #[x_kube(
     validation = Rule::new("self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor || self.paused").message("there are fewer groups with nodes than replicationFactor, and each copy of a shard needs its own group: add groups, or add nodes to empty groups"),
     validation = Rule::new("(has(self.shards) ? self.shards : 64) == (has(oldSelf.shards) ? oldSelf.shards : 64)").message("shards cannot be changed after the database is created"),
+    validation = Rule::new(SEPARATE_LOCATIONS).message("cold.location overlaps backup.location, so one mistake could remove both: choose a separate bucket or path"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterSpec {
@@ -173,6 +179,10 @@ pub struct ClusterSpec {
     /// The backup that a new database is filled from. It has no effect on a database that has data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
+
+    /// Moves the values of old blocks to an object store. If omitted, the database keeps its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold: Option<Cold>,
 
     /// Stops the operator from making any changes to this cluster.
     #[serde(default)]

@@ -8,6 +8,7 @@
 mod admission;
 mod backup;
 mod cluster;
+mod cold;
 mod drill;
 mod duration;
 pub mod names;
@@ -20,6 +21,7 @@ mod template;
 
 pub use backup::*;
 pub use cluster::*;
+pub use cold::Cold;
 pub use drill::*;
 pub use duration::{Grace, Span};
 pub use namespace::*;

@@ -4,9 +4,10 @@
 //! and unknown values get the conservative interpretation.
 
 use super::client::{ApiResult, Error};
+use crate::api::{Cold, Span};
 use crate::plan::{
-    Backups, Copy, CopyState, Database, Health, Impairment, Job, Membership, Node, NodeState, Restore,
-    Schedule, Trouble, TroubleKind, Verdict,
+    Backups, ColdTier, Copy, CopyState, Database, Health, Impairment, Job, Membership, Node, NodeState,
+    Restore, Schedule, Trouble, TroubleKind, Verdict,
 };
 use crate::render::names::instance_of_address;
 use hyper::StatusCode;
@@ -112,6 +113,7 @@ pub fn database(
         jobs: status.jobs.into_iter().filter_map(job).collect(),
         holds_lease: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
         backups: backups(status.backups),
+        cold: cold_tier(status.cold.unwrap_or_default(), &status.problems.unwrap_or_default()),
         verdict: match status.safety {
             api::Safety::Safe => Verdict::Safe,
             api::Safety::Unavailable => Verdict::Unavailable(status.summary),
@@ -147,6 +149,17 @@ fn backups(backups: api::Backups) -> Backups {
                     .join("; "),
             ),
         }),
+    }
+}
+
+fn cold_tier(tier: api::ColdTier, problems: &[api::Problem]) -> ColdTier {
+    let message = |kind| problems.iter().find(|problem| problem.kind == kind).map(api::Problem::text);
+    // The database prints weeks and years, as for a retention.
+    let after = tier.after.as_deref().and_then(Span::retention);
+    ColdTier {
+        setting: tier.location.zip(after).map(|(location, after)| Cold { location, after }),
+        loss: message(api::ProblemKind::ColdObjectLost),
+        failure: message(api::ProblemKind::ColdFailing),
     }
 }
 
@@ -357,6 +370,32 @@ mod tests {
         let states: Vec<CopyState> = read.shards[0].iter().map(|copy| copy.state).collect();
         use CopyState::{Arrived, Available, Initializing, Leaving};
         assert_eq!(states, [Available, Leaving, Initializing, Arrived, Initializing]);
+    }
+
+    #[test]
+    fn cold_tier_is_read_with_its_problems() {
+        let read = |response: &Value| database(response, &Placement::default(), "me").unwrap().cold;
+        let mut response = status();
+        assert_eq!(read(&response), ColdTier::default());
+
+        for (after, hours) in [("2h", 2), ("1d12h", 36), ("2w", 14 * 24), ("1y", 365 * 24)] {
+            response["cold"] = json!({ "location": "s3://b", "after": after });
+            let setting = Cold { location: "s3://b".into(), after: Span::hours(hours) };
+            assert_eq!(read(&response).setting, Some(setting));
+        }
+
+        response["cold"] = json!({ "location": null, "after": null });
+        response["problems"] = json!([
+            { "kind": "gap", "cause": "a gap", "fix": "accept it" },
+            { "kind": "cold_object_lost", "cause": "x is missing", "fix": "restore it" },
+            { "kind": "cold_failing", "cause": "403", "fix": "check the credentials" },
+        ]);
+        let expected = ColdTier {
+            setting: None,
+            loss: Some("x is missing; restore it".into()),
+            failure: Some("403; check the credentials".into()),
+        };
+        assert_eq!(read(&response), expected);
     }
 
     #[test]

@@ -357,6 +357,7 @@ impl World {
             Request::ReplicationFactor { .. }
             | Request::Restore(_)
             | Request::Schedule(_)
+            | Request::Cold(_)
             | Request::Tenancy(_) => {
                 panic!("no history has this in its spec")
             }

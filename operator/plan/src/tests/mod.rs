@@ -3,6 +3,7 @@
 mod alarms;
 mod backups;
 mod clouds;
+mod cold;
 mod creation;
 mod database;
 mod disks;

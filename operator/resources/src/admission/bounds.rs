@@ -75,7 +75,7 @@ fn rules_look_at_bounded_things_only() {
             assert!(schema[bound].is_u64() || is_value_of_a_map, "{bound} of {schema}");
         });
     }
-    assert_eq!(rules, 18);
+    assert_eq!(rules, 20);
 }
 
 fn walk(schema: &Value, visit: &mut impl FnMut(&Value)) {

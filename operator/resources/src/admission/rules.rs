@@ -288,6 +288,36 @@ fn spans_of_time_and_other_words_are_checked() {
 }
 
 #[test]
+fn cold_age_is_at_least_two_hours() {
+    let cold = |after: &str| json!({ "location": "s3://b/cold", "after": after });
+    for after in ["2h", "120m", "1h60m", "1d", "30d", "100d", "1d1s"] {
+        check_new("/spec/cold", cold(after), "");
+    }
+    for after in ["0", "0d", "30m", "1h59m59s", "0d1h"] {
+        check_new("/spec/cold", cold(after), "at least 2h");
+    }
+    let defaulted = admit(&with(&cluster(), "/spec/cold", json!({ "location": "s3://b" })), None).unwrap();
+    assert_eq!(defaulted["spec"]["cold"]["after"], "30d");
+}
+
+#[test]
+fn cold_location_is_a_bucket_apart_from_the_backups() {
+    let with_backups = with(&cluster(), "/spec/backup", json!({ "location": "s3://b/backups" }));
+    for (location, expected) in [
+        ("s3://b/cold", ""),
+        ("s3://b/backups-cold", ""),
+        ("gs://b/backups", ""),
+        ("s3://b/backups", "overlaps backup.location"),
+        ("s3://b/backups/cold", "overlaps backup.location"),
+        ("s3://b", "overlaps backup.location"),
+        ("s3://b/cold/", "does not match"),
+        ("/mnt/cold", "does not match"),
+    ] {
+        check_problems(&with(&with_backups, "/spec/cold", json!({ "location": location })), None, expected);
+    }
+}
+
+#[test]
 fn variables_are_no_way_around_the_settings() {
     let variables = |name: &str| json!({ "env": [{ "name": name, "value": "x" }] });
     check_new("/spec/podTemplate", variables("RUST_BACKTRACE"), "");

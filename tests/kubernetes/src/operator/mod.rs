@@ -4,6 +4,7 @@
 mod autoscalers;
 mod backups;
 mod clouds;
+mod cold;
 mod creation;
 mod drains;
 mod drills;

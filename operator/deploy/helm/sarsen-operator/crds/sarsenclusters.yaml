@@ -77,6 +77,30 @@ spec:
                 required:
                 - location
                 type: object
+              cold:
+                description: >-
+                  Moves the values of old blocks to an object store. If omitted, the database
+                  keeps its setting.
+                properties:
+                  after:
+                    default: 30d
+                    description: Age at which blocks go cold. At least 2h.
+                    maxLength: 32
+                    pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: cold.after must be at least 2h, such as 30d
+                      rule: "self.contains('d') ? self.matches('[1-9][0-9]*d') : duration(self) >= duration('2h')"
+                  location:
+                    description: >-
+                      s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. The credentials and
+                      the key are those of backups.
+                    maxLength: 1000
+                    pattern: ^(s3|gs|az)://[-._a-zA-Z0-9]+(/[-._a-zA-Z0-9]+)*$
+                    type: string
+                required:
+                - location
+                type: object
               config:
                 description: >-
                   Database settings, as in its configuration file. Changing them starts a rolling
@@ -942,6 +966,8 @@ spec:
                 self.paused
             - message: shards cannot be changed after the database is created
               rule: "(has(self.shards) ? self.shards : 64) == (has(oldSelf.shards) ? oldSelf.shards : 64)"
+            - message: "cold.location overlaps backup.location, so one mistake could remove both: choose a separate bucket or path"
+              rule: "!has(self.cold) || !has(self.backup) || !((self.cold.location + '/').startsWith(self.backup.location + '/') || (self.backup.location + '/').startsWith(self.cold.location + '/'))"
           status:
             description: The observed state of the database.
             properties:
