@@ -8,6 +8,6 @@ test("the age of the last good backup is shown", async ({ page, newNode }) => {
   await expect(region(page, "Backups")).toContainText("Last good backupnone");
   const body = JSON.stringify({ location: join(node.dir, "backups"), every: "6h" });
   expect((await fetch(`${node.url}/api/v1/admin/backups/schedule`, { method: "POST", body })).ok).toBe(true);
-  await expect(region(page, "Backups")).toContainText(/Last good backup[\d.]+ s ago.*every 6.0 h.*64 of 64/);
+  await expect(region(page, "Backups")).toContainText(/Last good backup[\d.]+ s ago.*every 6 h.*64 of 64/);
   await inspect(page, "backups");
 });

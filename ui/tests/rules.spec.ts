@@ -89,9 +89,8 @@ test("a node that cannot deliver alerts is not reported as a failing rule", asyn
   }
   await open(page, a, "alerts");
   const main = page.getByRole("main");
-  await expect(main).toContainText(
-    "Problem with rules or alert delivery: reported by all nodes: another node cannot deliver its alerts",
-  );
+  await expect(main).toContainText("Alerts undelivered on all nodes");
+  await expect(main).not.toContainText("Rules failing");
   await expect(main).toContainText(/Alert delivery: the node at \S+ cannot deliver alerts/);
   await inspect(page, "alerts-undelivered");
 });
