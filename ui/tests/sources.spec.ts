@@ -6,7 +6,7 @@ import type { Series } from "../src/api/prometheus";
 import { buckets } from "../src/charts/buckets";
 import type { TaggedSeries } from "../src/charts/labels";
 import { stack } from "../src/charts/stack";
-import { axisLabels, elapsed } from "../src/lib/format";
+import { axisLabels, elapsed, shortIds } from "../src/lib/format";
 import { selector } from "../src/lib/promql";
 import { shellWord } from "../src/lib/shell";
 import { toCsv } from "../src/pages/query/download";
@@ -79,6 +79,12 @@ test("an axis has one notation and distinct labels", () => {
   expect(axisLabels([1000, 1500])).toEqual(["1K", "1.5K"]);
   expect(axisLabels([100_001, 100_002])).toEqual(["100001", "100002"]);
   expect(axisLabels([0.00001001, 0.00001002])).toEqual(["1.001e-5", "1.002e-5"]);
+});
+
+test("node ids are shortened, and the name of an object is not", () => {
+  const id = "0123456789abcdef".repeat(2);
+  const object = `s3://b/${id}/0/${id}.block`;
+  expect(shortIds(`node ${id} misses ${object}`)).toBe(`node 01234567 misses ${object}`);
 });
 
 test("whole hours have no decimal", () => {

@@ -53,7 +53,7 @@ export function localTime(ms: number) {
 export const parseTime = (text: string) =>
   (IS_UTC && Date.parse(`${text.replace(" ", "T")}Z`)) || Date.parse(text);
 
-/** Truncates the node ids in `text` to eight digits, as the command line does. */
-export const shortIds = (text: string) => text.replace(/\b([0-9a-f]{8})[0-9a-f]{20,24}\b/g, "$1");
+/** Truncates the node ids in `text` to eight digits, as the command line does. Ids in a path stay whole. */
+export const shortIds = (text: string) => text.replace(/(?<!\/)\b([0-9a-f]{8})[0-9a-f]{20,24}\b/g, "$1");
 
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -5,6 +5,7 @@ import { Notice, Prose } from "../../parts/Notice";
 import type { ClusterPageProps } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
 import { Backups } from "./Backups";
+import { Cold } from "./Cold";
 import { Events } from "./Events";
 import { Healing } from "./Healing";
 import { MemoryShares } from "./Memory";
@@ -80,6 +81,7 @@ export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
       <ShardGrid nodes={nodes} />
       {/* An older node reports no backups. */}
       {cluster.backups && <Backups backups={cluster.backups} />}
+      {cluster.cold && <Cold tier={cluster.cold} nodes={nodes} />}
       <Events />
       {/* An older node reports no budget. */}
       {node.memory?.budgetBytes > 0 && <MemoryShares memory={node.memory} />}

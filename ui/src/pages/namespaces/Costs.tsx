@@ -22,8 +22,14 @@ const named = (title: string): Column<{ name: string }> => ({
 const SERIES = figure<{ series: number }>("Series", (row) => row.series);
 const SIZE = figure<{ bytes: number }>("Size", (row) => row.bytes, bytes);
 const QUERY_TIME = figure<{ query_seconds: number }>("Query time", (row) => row.query_seconds, elapsed);
+const COLD_SIZE = figure<NamespaceUsage>("Of which cold", (row) => row.cold_bytes, bytes);
+const COLD_READS = [
+  figure<NamespaceUsage>("Cold requests", (row) => row.cold_requests),
+  figure<NamespaceUsage>("Cold reads", (row) => row.cold_read_bytes, bytes),
+];
 
 export function Costs({ costs }: { costs: Loaded<Answer<NamespaceUsage[]>> }) {
+  const hasCold = costs.data?.data.some((row) => row.cold_bytes > 0 || row.cold_requests > 0);
   return (
     <Card title="Costs" aside={<small>Of one copy; requests are counted since each node started</small>}>
       <Pending of={costs} />
@@ -41,11 +47,13 @@ export function Costs({ costs }: { costs: Loaded<Answer<NamespaceUsage[]>> }) {
                 count(row.active_series) + (row.series_max ? ` of ${count(row.series_max)}` : ""),
             },
             SIZE,
+            ...(hasCold ? [COLD_SIZE] : []),
             figure("Samples", (row) => row.samples),
             figure("Rejected", (row) => row.rejected_samples),
             figure("Throttled", (row) => row.refused_requests),
             figure("Queries", (row) => row.queries),
             QUERY_TIME,
+            ...(hasCold ? COLD_READS : []),
           ]}
         />
       )}

@@ -113,6 +113,7 @@ function Stored() {
           Samples: count(storage.headSamples + storage.blockSamples),
           Blocks: count(storage.blocks),
           "Size of blocks": bytes(storage.blockBytes),
+          ...(storage.coldBytes > 0 && { "In the cold tier": bytes(storage.coldBytes) }),
         }}
       />
     </Card>

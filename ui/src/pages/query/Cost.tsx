@@ -51,6 +51,9 @@ export function Cost({ data }: { data: QueryData }) {
       <small>
         The query was queued for {elapsed(stats.timings.execQueueTime)}, and held at most{" "}
         {plural(stats.samples.peakSamples, "sample")}.
+        {explain?.cold_requests
+          ? ` This node read ${bytes(explain.cold_bytes ?? 0)} from the cold tier in ${plural(explain.cold_requests, "request")}.`
+          : null}
       </small>
     </details>
   );
