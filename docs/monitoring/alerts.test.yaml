@@ -149,6 +149,14 @@ tests:
           - { labels: '{alertname="SarsenGap", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_condition{condition="cold_object_lost"}', values: '1x3' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="SarsenColdObjectLost", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_node_disk_free_bytes', values: '5x32' }
       - { series: 'sarsen_node_disk_bytes', values: '100x32' }
     promql_expr_test:

@@ -115,7 +115,7 @@ groups:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsenreadonly
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|sick|damage|gap|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing|throttled|rules_postponed|rollups_failing|retention_shortened|metadata_limit"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|sick|damage|gap|cold_object_lost|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing|throttled|rules_postponed|rollups_failing|retention_shortened|metadata_limit"} > 0'
         for: 5m
         labels:
           severity: warning
@@ -146,6 +146,14 @@ groups:
         annotations:
           summary: "Acknowledged samples may be lost. `sarsen cluster accept-gaps --dry-run` lists the shards and times."
           runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsengap
+      - alert: SarsenColdObjectLost
+        expr: 'max by (job) (sarsen_condition{condition="cold_object_lost"}) > 0'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Objects of the cold tier are missing or corrupt, so queries of their time fail. `sarsen cold status` lists them."
+          runbook_url: https://sarsen.dev/docs/operate/alerts.md#sarsencoldobjectlost
       - alert: SarsenDiskFilling
         expr: 'sarsen_node_disk_free_bytes / sarsen_node_disk_bytes < 0.1'
         for: 30m

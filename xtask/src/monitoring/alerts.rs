@@ -136,7 +136,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing|throttled|rules_postponed|rollups_failing|retention_shortened|metadata_limit"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|cold_object_lost|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing|throttled|rules_postponed|rollups_failing|retention_shortened|metadata_limit"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
@@ -163,6 +163,14 @@ const ALERTS: &[Alert] = &[
         expr: r#"sarsen_condition{condition="gap"} > 0"#,
         summary: "Acknowledged samples may be lost. `sarsen cluster accept-gaps --dry-run` lists the shards and times.",
         example: &[(r#"sarsen_condition{condition="gap"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenColdObjectLost",
+        severity: "critical",
+        minutes: 1,
+        expr: r#"max by (job) (sarsen_condition{condition="cold_object_lost"}) > 0"#,
+        summary: "Objects of the cold tier are missing or corrupt, so queries of their time fail. `sarsen cold status` lists them.",
+        example: &[(r#"sarsen_condition{condition="cold_object_lost"}"#, "1")],
     },
     Alert {
         name: "SarsenDiskFilling",

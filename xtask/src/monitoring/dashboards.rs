@@ -67,6 +67,8 @@ pub fn cluster() -> Value {
             "state",
             "sum by (state) (sarsen_storage_downsampling_tasks{@})",
         ),
+        graph("Cold tier, one copy", "bytes", "state", "max by (state) (sarsen_cold_bytes{@})"),
+        rate("Cold requests", "reqps", "instance", "sarsen_cold_requests_total"),
     ];
     dashboard("Cluster", stats, graphs)
 }
