@@ -108,17 +108,20 @@ impl<'a> Cipher<'a> {
         Some(out)
     }
 
-    /// Returns `range` of an object, given its salt and its [`sealed_range`]. Returns `None` if they are not authentic.
-    pub fn open_range(mut self, salt: &[u8], range: &Range<u64>, sealed: &[u8]) -> Option<Vec<u8>> {
+    /// Returns `range` of an object, given its salt and its [`sealed_range`]. An error is the first offset in `range` whose
+    /// frame is not authentic.
+    pub fn open_range(mut self, salt: &[u8], range: &Range<u64>, sealed: &[u8]) -> Result<Vec<u8>, u64> {
         self.derive(salt);
         self.frames = range.start / FRAME_BYTES as u64;
-        let mut out = self.open(Some(sealed))?;
+        let mut out = self.open(Some(sealed));
         if !self.pending.is_empty() {
-            out.append(&mut self.open(None)?);
+            out = out.and_then(|whole| Some([whole, self.open(None)?].concat()));
         }
 
         let skipped = range.start as usize % FRAME_BYTES;
-        out.get(skipped..skipped + (range.end - range.start) as usize).map(<[u8]>::to_vec)
+        let wanted = skipped..skipped + (range.end - range.start) as usize;
+        let last_frame_at = self.frames.saturating_sub(1) * FRAME_BYTES as u64;
+        out.and_then(|out| out.get(wanted).map(<[u8]>::to_vec)).ok_or(last_frame_at.max(range.start))
     }
 }
 
@@ -169,9 +172,15 @@ mod tests {
             let range = start as u64..end as u64;
             let place = sealed_range(&range, bytes as u64);
             let frames = &sealed[place.start as usize..place.end as usize];
-            let open = |frames| Cipher::new(b"secret", "a").open_range(&sealed[..SALT_BYTES], &range, frames);
-            prop_assert!(open(frames).as_deref() == Some(&plain[start..end]));
-            prop_assert!(open(&frames[1..]).is_none());
+            let open =
+                |frames: &[u8]| Cipher::new(b"secret", "a").open_range(&sealed[..SALT_BYTES], &range, frames);
+            prop_assert!(open(frames).as_deref() == Ok(&plain[start..end]));
+            prop_assert!(open(&frames[1..]) == Err(range.start));
+
+            let mut changed = frames.to_vec();
+            *changed.last_mut().unwrap() ^= 1;
+            let last_frame_at = (end - 1) / FRAME_BYTES * FRAME_BYTES;
+            prop_assert!(open(&changed) == Err(last_frame_at.max(start) as u64));
         }
     }
 }

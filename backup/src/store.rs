@@ -82,19 +82,24 @@ impl Store {
         if is_denied { self.denial(text) } else { self.failure(text) }
     }
 
-    /// Writes a small object without encryption. Every job does that first, so it also finds out whether the bucket
-    /// needs checksums.
-    pub fn put_plain(&self, name: &str, bytes: &[u8], mode: PutMode) -> Result<()> {
-        let put = |objects: &dyn ObjectStore| {
-            self.wait(objects.put_opts(&name.into(), bytes.to_vec().into(), mode.clone().into())).map(drop)
-        };
-        match put(&*self.objects()) {
+    /// Runs `write`, and again with checksums if the bucket needs them. Later writes then have checksums too.
+    pub fn adapt<T>(&self, write: impl Fn() -> Result<T>) -> Result<T> {
+        match write() {
             Err(error) if NEEDS_CHECKSUM.iter().any(|code| error.to_string().contains(code)) => {
                 let objects = location::connect(&self.location, &self.access, true).map_err(|_| error)?;
-                put(&*objects).map(|()| *self.objects.lock() = objects)
+                let earlier = std::mem::replace(&mut *self.objects.lock(), objects);
+                write().inspect_err(|_| *self.objects.lock() = earlier)
             }
             result => result,
         }
+    }
+
+    /// Writes a small object without encryption. Every job does that first, so it also [adapts](Store::adapt).
+    pub fn put_plain(&self, name: &str, bytes: &[u8], mode: PutMode) -> Result<()> {
+        self.adapt(|| {
+            let objects = self.objects();
+            self.wait(objects.put_opts(&name.into(), bytes.to_vec().into(), mode.clone().into())).map(drop)
+        })
     }
 
     pub fn failure(&self, why: impl ToString) -> Error {

@@ -59,6 +59,7 @@ impl Runtime for Weak<Node> {
 
     fn complete(&self, future: Pin<&mut dyn Future<Output = ()>>) {
         if let Some(node) = self.upgrade() {
+            node.performer().step_aside();
             node.performer().complete(future);
         }
     }
@@ -265,24 +266,23 @@ impl Bucket {
         self.check_recent(location).map_err(|why| unavailable(location, why))?;
 
         let read = match &connection.secret {
-            None => self.get(&*connection.objects, &object.to_string(), range.clone()).await.map(Some),
+            None => self.get(&*connection.objects, &object.to_string(), range.clone()).await.map(Ok),
             Some(secret) => self.read_sealed(&*connection.objects, secret, object, range).await,
         };
         match read {
-            Ok(Some(bytes)) => Ok(bytes),
-            Ok(None) => Err(Fault::Corrupt(range.start)),
+            Ok(read) => read,
             Err(error) => Err(self.diagnose(location, object, &error).await),
         }
     }
 
-    /// Returns `None` if the frames are not authentic.
+    /// The inner error says which frame is not authentic.
     async fn read_sealed(
         &self,
         objects: &dyn ObjectStore,
         secret: &[u8],
         object: Object,
         range: &Range<u64>,
-    ) -> object_store::Result<Option<Bytes>> {
+    ) -> object_store::Result<Result<Bytes, Fault>> {
         let name = object.to_string();
         let known = self.state.lock().salts.get(&object).cloned();
         let salt = async {
@@ -297,12 +297,12 @@ impl Bucket {
         let plain = Cipher::new(secret, &name).open_range(&salt, range, &frames?);
 
         let salts = &mut self.state.lock().salts;
-        if plain.is_none() || salts.len() >= SALTS_MAX {
+        if plain.is_err() || salts.len() >= SALTS_MAX {
             salts.clear();
         } else {
             salts.insert(object, salt);
         }
-        Ok(plain.map(Bytes::from))
+        Ok(plain.map(Bytes::from).map_err(Fault::Corrupt))
     }
 
     /// Finds out whether the object or its location has caused `error`.

@@ -81,7 +81,7 @@ fn read(store: &Store, token: u64) -> Result<()> {
     let found = match &store.secret {
         Some(secret) => {
             let frames = get(cipher::sealed_range(&RANGE, CONTENT.len() as u64))?;
-            Cipher::new(secret, &name).open_range(&get(0..SALT_BYTES as u64)?, &RANGE, &frames)
+            Cipher::new(secret, &name).open_range(&get(0..SALT_BYTES as u64)?, &RANGE, &frames).ok()
         }
         None => Some(get(RANGE)?.into()),
     };

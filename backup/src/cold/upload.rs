@@ -7,7 +7,6 @@ use cluster_core::placement::NodeId;
 use cluster_core::view::{Health, View};
 use cluster_core::wire::Id;
 use model::{Digest, Shard};
-use object_store::PutMode;
 use planted::plant;
 use storage::Ripe;
 
@@ -107,14 +106,14 @@ impl Pass<'_> {
         let store = self.open_for_upload(&entry.store().location)?;
         let names = Vec::from_iter(entry.period.objects.iter().map(|object| entry.name(object).to_string()));
         for (name, block) in names.iter().zip(blocks) {
-            let upload = || store.upload_block(name, &self.tier.shards, entry.shard, block);
-            if let Err(error) = upload() {
-                // Only a small write finds out whether the bucket needs checksums.
-                store.put_plain(name, &[], PutMode::Overwrite).map_err(|_| error)?;
-                upload()?;
-            }
+            store.adapt(|| store.upload_block(name, &self.tier.shards, entry.shard, block))?;
         }
 
+        tracing::info!(
+            shard = entry.shard.0,
+            bytes = entry.period.bytes(),
+            "uploaded a block to the cold tier"
+        );
         let advanced = self.advance(entry, Stage::Uploaded);
         let view = self.view();
         if advanced.is_err()

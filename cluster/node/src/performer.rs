@@ -85,6 +85,9 @@ pub trait Performer: Send + Sync {
     /// Blocks the calling work until `future` completes.
     fn complete(&self, future: Pin<&mut dyn Future<Output = ()>>);
 
+    /// Lets other requests of peers begin, if the calling work serves one. It precedes a wait for another system.
+    fn step_aside(&self) {}
+
     /// Returns the executor for one read from peers.
     fn read_executor(&self) -> Box<dyn read::Executor> {
         Box::<read::Blocking>::default()

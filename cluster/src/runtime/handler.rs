@@ -1,6 +1,6 @@
 //! Passes peer requests from the transport to the node, and runs blocking requests on worker threads.
 
-use super::slots::{Slot, SlotPool};
+use super::slots::{self, Slot, SlotPool};
 use bytes::Bytes;
 use cluster_core::placement::NodeId;
 use cluster_node::{Declined, Port, Respond, Serving};
@@ -103,16 +103,12 @@ fn respond(reply: Reply) -> Respond {
 fn emit(
     port: &Port,
     emitter: Emitter,
-    mut slot: Slot,
+    slot: Slot,
     serve: impl FnOnce(Serving, read::Emit<'_>) -> Result<(), Declined>,
 ) {
     let Some(serving) = port.serve().filter(|_| !emitter.is_stopped()) else { return emitter.busy() };
-    let mut send = |chunk: Vec<u8>| {
-        let sent =
-            if emitter.is_full() { slot.release_during(|| emitter.emit(chunk)) } else { emitter.emit(chunk) };
-        sent.map_err(|_| read::Stop)
-    };
-    match serve(serving, &mut send) {
+    let mut send = |chunk| slots::send(emitter.is_full(), || emitter.emit(chunk)).map_err(|_| read::Stop);
+    match slot.serve(|| serve(serving, &mut send)) {
         Ok(()) => {}
         Err(Declined::Busy) => emitter.busy(),
         Err(Declined::Malformed(why)) => emitter.fail(why),

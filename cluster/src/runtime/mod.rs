@@ -144,6 +144,10 @@ impl Performer for Runtime {
         self.tokio.block_on(future);
     }
 
+    fn step_aside(&self) {
+        slots::step_aside();
+    }
+
     fn is_overloaded(&self) -> bool {
         self.is_overloaded.load(Ordering::Relaxed)
     }

@@ -3,12 +3,13 @@
 //! Each kind of request has its own pool of slots, so queries and repair do not delay each other. A request holds a
 //! slot while it works, and releases it while its response waits for the network. It also holds one permit of its
 //! peer's quota from start to finish. A peer that sends too many requests, or does not read the responses, therefore
-//! delays only itself.
+//! delays only itself. A request that waits for the cold tier releases both, until it has something to send.
 //!
 //! Locking: the mutex is held briefly and never together with another lock.
 
 use cluster_core::placement::NodeId;
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -24,8 +25,14 @@ pub(super) struct SlotPool {
 /// The slot and quota permit of one request. Both are released on drop.
 pub(super) struct Slot {
     all: Arc<Semaphore>,
+    share: Arc<Semaphore>,
     working: Option<OwnedSemaphorePermit>,
-    _share: OwnedSemaphorePermit,
+    quota: Option<OwnedSemaphorePermit>,
+}
+
+tokio::task_local! {
+    /// The slot of the request that this thread serves.
+    static CURRENT: RefCell<Slot>;
 }
 
 impl SlotPool {
@@ -44,22 +51,52 @@ impl SlotPool {
 
     /// Waits for a permit of the peer's quota and then for a slot. Waiters are served in FIFO order.
     pub async fn take(&self, peer: NodeId) -> Slot {
-        // The semaphores are never closed.
-        const OPEN: &str = "BUG: a semaphore is closed";
-        let share = self.share(peer).acquire_owned().await.expect(OPEN);
-        let working = self.all.clone().acquire_owned().await.expect(OPEN);
-        Slot { all: self.all.clone(), working: Some(working), _share: share }
+        let mut slot = Slot { all: self.all.clone(), share: self.share(peer), working: None, quota: None };
+        slot.acquire().await;
+        slot
     }
 }
 
 impl Slot {
-    /// Releases the slot while `wait` runs, and then reacquires it. Blocks, so it must not run on a runtime thread.
-    pub fn release_during<T>(&mut self, wait: impl FnOnce() -> T) -> T {
-        self.working = None;
-        let waited = wait();
-        self.working = Handle::current().block_on(self.all.clone().acquire_owned()).ok();
-        waited
+    /// Waits for the permits that are missing. The semaphores are never closed.
+    async fn acquire(&mut self) {
+        if self.quota.is_none() {
+            self.quota = self.share.clone().acquire_owned().await.ok();
+        }
+        if self.working.is_none() {
+            self.working = self.all.clone().acquire_owned().await.ok();
+        }
     }
+
+    /// Runs a request in this slot. It blocks, so it must not run on a runtime thread.
+    pub fn serve<T>(self, request: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(RefCell::new(self), request)
+    }
+}
+
+/// Runs `send` for the current request, without its slot if that `will_wait`. Afterwards the request has both permits.
+pub(super) fn send<T>(will_wait: bool, send: impl FnOnce() -> T) -> T {
+    CURRENT.with(|slot| {
+        let slot = &mut *slot.borrow_mut();
+        if will_wait {
+            slot.working = None;
+        }
+
+        let sent = send();
+        if slot.working.is_none() {
+            Handle::current().block_on(slot.acquire());
+        }
+        sent
+    })
+}
+
+/// Releases both permits of the current request, if any. Only [`send`] reacquires them, because it holds no locks.
+pub(super) fn step_aside() {
+    let _ = CURRENT.try_with(|slot| {
+        let slot = &mut *slot.borrow_mut();
+        slot.working = None;
+        slot.quota = None;
+    });
 }
 
 #[cfg(test)]
@@ -103,15 +140,17 @@ mod tests {
         let slots = Arc::new(SlotPool::new(2));
         let (mut stalled, mut releases) = (Vec::new(), Vec::new());
         for peer in [A, B] {
-            let mut slot = at_once(&slots, peer).await.expect("nobody works");
+            let slot = at_once(&slots, peer).await.expect("nobody works");
             let (go, gone) = oneshot::channel::<()>();
             let (waits, waiting) = oneshot::channel();
             stalled.push(spawn_blocking(move || {
-                slot.release_during(|| {
-                    waits.send(()).expect("somebody listens");
-                    gone.blocking_recv().expect("it ends")
+                slot.serve(|| {
+                    send(true, || {
+                        waits.send(()).expect("somebody listens");
+                        gone.blocking_recv().expect("it ends")
+                    });
+                    assert!(CURRENT.with(|slot| slot.borrow().working.is_some()));
                 });
-                assert!(slot.working.is_some());
             }));
             waiting.await.expect("it waits");
             releases.push(go);
@@ -124,5 +163,21 @@ mod tests {
         for one in stalled {
             one.await.expect("it goes on");
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn request_that_waits_for_the_cold_tier_delays_no_other_until_it_sends() {
+        let slots = Arc::new(SlotPool::new(1));
+        let slot = at_once(&slots, A).await.expect("nobody works");
+        let runtime = Handle::current();
+        let request = move || {
+            let is_free = || runtime.block_on(at_once(&slots, A)).is_some();
+            assert!(!is_free());
+            step_aside();
+            assert!(is_free());
+            send(false, || ());
+            assert!(!is_free());
+        };
+        spawn_blocking(move || slot.serve(request)).await.expect("it ends");
     }
 }

@@ -76,6 +76,7 @@ impl Bucket {
             results.push(match answer {
                 Ok(bytes) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
                 Ok(_) => Err(self.fail(*object, range.start, Fault::Corrupt(range.start))),
+                Err(fault @ Fault::Corrupt(at)) => Err(self.fail(*object, at, fault)),
                 Err(fault) => Err(self.fail(*object, range.start, fault)),
             });
         }

@@ -430,7 +430,9 @@ impl Engine {
 
     /// Returns the digest of `range`, and reads only the samples that no known digest covers.
     fn scan(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
-        self.rewrite_stubs_in(shard, range)?;
+        // If this fails, such as in a read-only engine, the samples are read instead.
+        let _ = self.rewrite_stubs_in(shard, range);
+
         let mut state = shard.state.lock();
         let known = state.digests.get(range);
         if let Some(known) = known
@@ -472,9 +474,10 @@ impl Engine {
         let (mut digest, rest) = sum_stored(&blocks, range, window_ms, (span, &touches));
         let mut summed = Vec::new();
         for block in blocks.iter().filter(|block| rest.iter().any(|part| part.overlaps(&block.meta().span))) {
-            // Short blocks that overlap share most of their series.
+            // Short blocks that overlap share most of their series. A stub is never worth reading whole.
+            let meta = block.meta();
             let is_long =
-                block.meta().span.max.0.abs_diff(block.meta().span.min.0) >= window_ms.unsigned_abs();
+                meta.cold.is_some() || meta.span.max.0.abs_diff(meta.span.min.0) >= window_ms.unsigned_abs();
             match rest.iter().map(|part| block.digest(*part)).sum::<Option<Digest>>().filter(|_| is_long) {
                 Some(stored) => {
                     digest += stored;

@@ -1,6 +1,7 @@
 //! Changes of cold data and of the settings.
 
 use super::*;
+use std::time::{Duration, Instant};
 
 #[test]
 fn set_tries_the_location_from_every_node_and_refuses_unsafe_ones() {
@@ -35,6 +36,38 @@ fn set_tries_the_location_from_every_node_and_refuses_unsafe_ones() {
     cluster.await_safe();
     let refusal = set(&format!("{} --yes", folder.display())).unwrap_err();
     assert_has(&refusal, &[&cluster.nodes[2].address, "the same `backup_key_file`"]);
+}
+
+#[test]
+fn another_node_verifies_an_upload_and_the_blocks_stay_for_the_grace_period() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment = vec![("SARSEN_SHARDS", "1".into()), ("SARSEN_RETENTION_GRACE", "5s".into())];
+    let cluster = start(dir.path(), 3, &settings(environment));
+    let client = cluster.nodes[0].client.clone();
+    let end = now_ms() / PERIOD * PERIOD - 2 * PERIOD;
+    fill(&client, "m", end - HOUR..end);
+    cluster.await_equal_digests(end - HOUR, end, BOUND);
+    cluster.nodes.iter().for_each(flush);
+
+    let has_logged = |node: &Member, text: &str| node.process.as_ref().unwrap().output().contains(text);
+    let mut before_upload = Instant::now();
+    sarsen(&client, &format!("cold set {}/cold --after 8h --yes", dir.path().display())).unwrap();
+    let uploader = until("the upload", BOUND, || {
+        let now = Instant::now();
+        let uploader = cluster.nodes.iter().find(|node| has_logged(node, "uploaded a block"));
+        if uploader.is_none() {
+            before_upload = now;
+        }
+        uploader.ok_or(String::new())
+    });
+
+    until("the first stub", BOUND, || {
+        let has_stub = |node: &Member| sizes(node).is_ok_and(|(_, cold)| cold > 0);
+        cluster.nodes.iter().any(has_stub).then_some(()).ok_or(String::new())
+    });
+    assert!(before_upload.elapsed() >= Duration::from_secs(5));
+    assert!(cluster.nodes.iter().any(|node| has_logged(node, "verified an upload")));
+    assert!(!has_logged(uploader, "verified an upload"));
 }
 
 #[test]
@@ -106,6 +139,7 @@ fn expired_objects_are_deleted_and_a_size_limit_removes_none() {
     scene.assert_whole();
 
     scene.client.retain("12h");
+    scene.client.data("/api/v1/admin/purge", &[]).unwrap();
     scene.await_rewritten(&old, 0);
     scene.assert_recent();
 }

@@ -71,7 +71,13 @@ fn await_stored(cluster: &Cluster, count: usize) {
     until("the stubs", BOUND, || {
         let tier = await_tier(client, "the stored objects", |tier| counts(tier) == (count, 0));
         for node in cluster.running() {
-            let (_, cold) = sizes(node)?;
+            let (local, cold) = sizes(node)?;
+            // A replaced block stays for a few seconds, and a kill would bring it back.
+            let files = blocks(&node.dir.join("data/blocks"));
+            let on_disk: u64 = files.iter().flat_map(fs::metadata).map(|file| file.len()).sum();
+            if on_disk != local {
+                return Err(format!("{} has {on_disk} bytes in {files:?}, and uses {local}", node.address));
+            }
             if tier["stored"]["bytes"] != cold {
                 return Err(format!("{} has {cold} cold bytes of {tier}", node.address));
             }

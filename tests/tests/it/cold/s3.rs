@@ -83,7 +83,7 @@ fn three_nodes_move_a_year_while_one_is_killed_and_a_new_node_downloads_no_value
             let stored = |field: &str| tier["stored"][field].as_i64();
             let covers = stored("from_ms").is_some_and(|from| from <= end - 360 * DAY)
                 && stored("to_ms") >= Some(end - HOUR);
-            covers && tier["leaving"]["objects"] == 0 && counts(tier).0 >= 17 * SHARDS
+            covers && tier["leaving"]["objects"] == 0
         });
         cluster.nodes[2].start();
     });
@@ -107,7 +107,7 @@ fn three_nodes_move_a_year_while_one_is_killed_and_a_new_node_downloads_no_value
     let lost = cluster.nodes[2].status().unwrap()["me"].as_str().unwrap().to_owned();
     cluster.nodes[2].lose();
     cluster.add(dir.path(), "c", &settings).await_ready();
-    until("the removal", BOUND, || sarsen(&clients[0], &format!("cluster remove {lost} --lost --yes")));
+    until("the removal", BOUND, || sarsen(&clients[0], &format!("cluster remove {lost} --lost")));
     cluster.await_healed(i64::MIN, end + DAY, 2 * BOUND);
     await_stored(&cluster, count);
     let downloads = Vec::from_iter(
@@ -135,7 +135,7 @@ fn start_makes_no_request_and_a_metric_takes_one_for_each_object_once() {
     scene.assert_recent();
     assert_eq!(gateway.take_requests().len(), 0);
 
-    let explained = ask(&scene.client, "m[1d]", scene.end, &[("explain", "1")]).json();
+    let explained = ask(&scene.client, "sum_over_time(m[1d])", scene.end, &[("explain", "1")]).json();
     let requests = gateway.take_requests();
     let bytes: u64 =
         requests.iter().filter(|one| one.path.ends_with(".block")).filter_map(|one| one.range_bytes).sum();

@@ -22,6 +22,14 @@ fn a_namespace_is_downsampled() {
 }
 
 #[test]
+fn cold_tier_is_previewed_and_set() {
+    let mut terminal = Terminal::new();
+    terminal.fill("/mnt", terminal.path("mnt").display());
+    terminal.check("sarsen server", "");
+    terminal.run(Page::open("docs/operate/cold.md").rest());
+}
+
+#[test]
 fn rollup_is_previewed_and_set() {
     let mut terminal = Terminal::new();
     terminal.check("sarsen server", "");
