@@ -24,6 +24,9 @@ pub struct ColdTier {
     pub released: ColdAmount,
     /// The missing and corrupt objects, up to 1,000.
     pub faults: Vec<ColdFault>,
+    /// The reason why the asked node cannot use a location or move blocks, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// Grows with each change of an object.
     pub revision: u64,
 }

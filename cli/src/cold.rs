@@ -116,6 +116,7 @@ fn print_change(change: &api::ColdChange) {
             println!("{nodes} wrote, read and deleted an object at {}", escaped(location));
             println!("blocks go cold after {after}: {size} per copy now, of which the nodes keep the index");
         }
+        None if change.bytes == 0 => println!("no block is cold"),
         None => println!("{size} per copy return to the nodes"),
     }
     for warning in &change.warnings {
@@ -127,6 +128,9 @@ fn print_status(tier: &api::ColdTier) -> anyhow::Result<()> {
     match tier.location.as_ref().zip(tier.after.as_ref()) {
         Some((location, after)) => println!("blocks go to {} after {after}", escaped(location)),
         None => println!("the cold tier is off; `sarsen cold set LOCATION` turns it on"),
+    }
+    if let Some(failure) = &tier.failure {
+        println!("it fails on this node: {}", escaped(failure));
     }
     for location in &tier.other_locations {
         println!(

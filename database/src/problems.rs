@@ -3,7 +3,7 @@
 //! Every problem is derived from the current state, so none can outlive its cause.
 
 use crate::database::Database;
-use crate::resources::Settings;
+use crate::resources::Environment;
 use api::{Problem, ProblemKind};
 use cluster_core::cold::Cold;
 use cluster_core::safety;
@@ -34,7 +34,7 @@ impl Database {
             self.retention.metadata_limit(),
             self.local.missing_settings(),
             open_nodes(&view),
-            suspended_size_limit(&self.env.settings(), &view),
+            suspended_size_limit(&self.env, &view),
         ];
         let several = [
             self.retention.hidden_data(),
@@ -76,8 +76,8 @@ fn open_nodes(view: &View) -> Option<Problem> {
     })
 }
 
-fn suspended_size_limit(settings: &Settings, view: &View) -> Option<Problem> {
-    (settings.configured_size_limit(view).is_some() && view.has_cold_blocks()).then(|| {
+fn suspended_size_limit(env: &Environment, view: &View) -> Option<Problem> {
+    (view.has_cold_blocks() && env.settings().configured_size_limit(view).is_some()).then(|| {
         let cause = "`retention_bytes` removes nothing, because the oldest blocks are in the cold tier";
         let fix = "remove the setting, and limit the local size with `sarsen cold set --after`";
         Problem::new(ProblemKind::ConfigurationIgnored, cause, fix).with_reason("retention_bytes")

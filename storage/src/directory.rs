@@ -123,7 +123,7 @@ impl Directory {
 
 /// Formats an amount of disk space for a message.
 pub fn print_size(bytes: u64) -> String {
-    match [(30, "GiB"), (20, "MiB")].into_iter().find(|(shift, _)| bytes >> shift > 0) {
+    match [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> shift > 0) {
         Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift)),
         None => format!("{bytes} bytes"),
     }

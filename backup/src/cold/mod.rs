@@ -112,9 +112,14 @@ impl Tier {
         Traffic { cache_bytes: self.engine().cold_cache_bytes(), ..self.bucket.traffic() }
     }
 
+    /// Returns the reason why the last pass has failed, if that needs attention.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
     /// Returns the problem of this node with the tier, if it has one.
     pub fn problem(&self) -> Option<Problem> {
-        let cause = self.failure.lock().clone()?;
+        let cause = self.failure()?;
         let fix = "check the location, its credentials and the disk; until then no block moves, and queries of cold time may fail";
         Some(Problem::new(ProblemKind::ColdFailing, format!("the cold tier fails: {cause}"), fix))
     }

@@ -122,8 +122,9 @@ impl<'a> Pass<'a> {
                 break;
             }
             self.continue_uploads(shard);
-            if self.view().holding(shard) == Holding::Held {
-                self.follow_catalogue(shard);
+            match self.view().holding(shard) {
+                Holding::Held => self.follow_catalogue(shard),
+                Holding::Arriving | Holding::Left => self.attempt(|pass| pass.drop_outdated_stubs(shard)),
             }
             if is_steward(&self.view(), shard) {
                 self.attempt(|pass| pass.begin_upload(shard));

@@ -104,6 +104,7 @@ impl Tier {
 
     pub(super) fn try_location(&self, trial: &Trial) -> Outcome {
         let attempt = || {
+            self.check_outside_data(&trial.location)?;
             let store = self.connect(&trial.location)?;
             read(&store, trial.token)?;
             let own = self.node().random() as u64;
@@ -148,7 +149,7 @@ impl Tier {
                 continue;
             };
             if let Some(error) = outcome.error {
-                return Err(Error::Conflict(format!("the node at {address} {error}")));
+                return Err(Error::Conflict(format!("the node at {address}: {error}")));
             }
 
             tried.nodes += 1;

@@ -11,8 +11,9 @@
 use super::pass::{Entry, Pass, is_steward};
 use crate::Result;
 use cluster_core::cold::{self, Adopt, Change, Event, Period, Stage};
+use cluster_core::view::View;
 use cluster_core::wire::Id;
-use model::Shard;
+use model::{Holding, Shard};
 use std::collections::BTreeMap;
 use storage::Stub;
 use storage::block::Meta;
@@ -83,6 +84,28 @@ impl Pass<'_> {
                 self.attempt(|pass| pass.subtract(entry));
             }
         }
+    }
+
+    /// Drops the stubs whose objects the cluster has deleted, in a copy that does not count. Such a copy is not asked
+    /// before a deletion, and may become a replica again.
+    pub fn drop_outdated_stubs(&mut self, shard: Shard) -> Result<()> {
+        let is_outdated = |view: &View, name: Object| {
+            let Some(cold) = &view.details.cold else { return false };
+            view.holding(shard) != Holding::Held
+                && cold.stores.iter().any(|store| store.is_own && store.owner.get() == name.owner)
+                && cold.find(shard, name.key).is_none_or(|(_, period, _)| period.stage() == Stage::Deleting)
+        };
+
+        for name in self.stubs(shard).values().map(|stub| stub.cold.object) {
+            if is_outdated(&self.view(), name) {
+                // A move may have brought the stub before the view has its object.
+                self.tier.backups.catch_up()?;
+                if is_outdated(&self.view(), name) {
+                    self.tier.engine().discard_stub(name)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn follow_object(&mut self, entry: Entry, object: &cold::Object, stub: &Stub) -> Result<()> {

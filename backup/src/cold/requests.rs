@@ -7,7 +7,8 @@ use cluster_core::state::Command;
 use cluster_core::view::View;
 use cluster_core::wire::Id;
 use common::time::{parse_duration_ms, print_duration_ms};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use storage::print_size;
 
 const AFTER_MS_DEFAULT: i64 = 30 * model::downsample::DAY_MS;
@@ -30,6 +31,24 @@ fn bytes_elsewhere(cold: &Cold, location: &str) -> u64 {
     elsewhere.map(|(_, period)| period.bytes()).sum()
 }
 
+/// The folders that a write to a location will create, innermost first. Those that are empty are removed on drop.
+struct NewFolders(Vec<PathBuf>);
+
+impl NewFolders {
+    fn of(location: &str) -> NewFolders {
+        let folders = Path::new(location).ancestors().filter(|folder| folder.is_absolute());
+        NewFolders(folders.take_while(|folder| !folder.exists()).map(Path::to_owned).collect())
+    }
+}
+
+impl Drop for NewFolders {
+    fn drop(&mut self) {
+        for folder in &self.0 {
+            let _ = std::fs::remove_dir(folder);
+        }
+    }
+}
+
 impl Tier {
     /// Turns the tier on, or changes its settings.
     pub fn set(&self, command_id: Option<&[u8]>, request: &api::SetCold) -> Result<api::ColdChange> {
@@ -44,9 +63,16 @@ impl Tier {
 
         self.check_separate(&location)?;
         let has_marker = self.check_contents(&location)?;
+        let new_folders = NewFolders::of(&location);
         let tried =
             self.try_everywhere(&location, self.backups.parts.clock.now().0.saturating_sub(after_ms))?;
         let mut warnings = tried.warnings;
+        if let Some(first) = new_folders.0.last() {
+            warnings.push(format!(
+                "{} does not exist yet; check that it is spelled right and mounted",
+                first.display()
+            ));
+        }
         warnings.extend(self.advice(&view, after_ms));
 
         let moved_bytes = bytes_elsewhere(&cold, &location);
@@ -82,8 +108,8 @@ impl Tier {
 
     /// Fails if the objects would be lost together with the backups or with this node.
     fn check_separate(&self, location: &str) -> Result<()> {
-        let parts = &self.backups.parts;
-        let api::Backups { schedule, last, .. } = parts.database.cluster.backups();
+        self.check_outside_data(location)?;
+        let api::Backups { schedule, last, .. } = self.backups.parts.database.cluster.backups();
         let mut backups =
             schedule.map(|schedule| schedule.location).into_iter().chain(last.map(|last| last.location));
         if let Some(backups) = backups.find(|backups| location::are_nested(backups, location)) {
@@ -91,8 +117,13 @@ impl Tier {
                 "{location} overlaps the backups at {backups}, so one mistake could remove both; choose a separate location"
             )));
         }
+        Ok(())
+    }
 
-        let data = parts
+    pub(super) fn check_outside_data(&self, location: &str) -> Result<()> {
+        let data = self
+            .backups
+            .parts
             .scratch
             .parent()
             .map(|data| location::resolve(&std::path::absolute(data).unwrap_or(data.into())));
@@ -146,7 +177,18 @@ impl Tier {
                 format!("{address} needs {needed_size} and has room for {room_size}; the rest stays cold until it fits")
             })
         };
-        let warnings = by_node.into_iter().filter_map(shortage).collect();
+        let mut warnings = Vec::from_iter(by_node.into_iter().filter_map(shortage));
+
+        let in_use = cold.periods().filter(|(_, period)| period.is_in_use());
+        for location in BTreeSet::from_iter(in_use.map(|(_, period)| &cold.store_of(period).location)) {
+            if let Err(why) = self.backups.control().wait(self.bucket.open(location))? {
+                warnings.push(format!("no block returns from {location} while it is unavailable: {why}"));
+            }
+        }
+        if cold.faults().next().is_some() {
+            warnings
+                .push("missing or corrupt objects cannot return; `sarsen cold status` lists them".to_owned());
+        }
 
         if !request.dry_run {
             self.commit(command_id, Event::Set(Set::default()).into())?;

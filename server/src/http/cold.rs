@@ -26,7 +26,8 @@ async fn with_tier<T: Send + 'static>(
 
 /// `GET /api/v1/admin/cold`
 pub async fn status(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.cluster.cold().unwrap_or_default()))
+    let tier = app.database()?.cluster.cold().unwrap_or_default();
+    Ok(answer(&api::ColdTier { failure: app.cold.get().and_then(|tier| tier.failure()), ..tier }))
 }
 
 /// `POST /api/v1/admin/cold/set`

@@ -59,6 +59,8 @@ fn example(path: &str) -> (String, bool) {
         "purge" => ("", true),
         "backups/restore" => ("?merge=true", true),
         "backups/prune" => ("?keep=1", true),
+        "cold/set" => ("?location=DIR/cold", true),
+        "cold/off" => ("", true),
         "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
         "cluster/{operation}" => ("?factor=2", true),
@@ -93,6 +95,7 @@ fn state(node: &Node) -> Value {
         node.post("/api/v1/admin/purge", &[], br#"{"dry_run":true}"#).json()["data"]["samples"],
         data("admin/namespaces"),
         data("admin/tenancy"),
+        data("admin/cold")["location"],
         node.get("/config/v1/rules").text(),
         data("admin/jobs").as_array().unwrap().len(),
         [&cluster["autopilot"], &cluster["replication_factor"], &cluster["moves"]["limit_bytes_per_second"]],
@@ -119,6 +122,7 @@ fn filled() -> Node {
 #[test]
 fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_parameters() {
     let node = filled();
+    let outside = tempfile::tempdir().unwrap();
     let before = state(&node);
     let mut previewed = Vec::new();
     for (path, access, _) in server::http::routes() {
@@ -129,6 +133,7 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
             continue;
         }
         let (target, has_dry_run) = example(path);
+        let target = target.replace("DIR", &outside.path().display().to_string());
         let is_served =
             |method: &&str| request(&node.url, method, &with(&target, "dryRun=1"), &[], b"").status != 405;
         let methods: Vec<&str> = METHODS.into_iter().filter(is_served).collect();
@@ -199,7 +204,7 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
         previewed.extend((has_dry_run && !path.contains("/accept-")).then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
-    assert_eq!(previewed.len(), 8);
+    assert_eq!(previewed.len(), 10);
     for target in previewed {
         let before = state(&node);
         // Jobs on backups run one at a time.

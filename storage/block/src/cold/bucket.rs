@@ -32,7 +32,7 @@ impl fmt::Display for Object {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The bucket does not answer, which says nothing about the object.
-    #[error("the bucket is unavailable: {0}")]
+    #[error("its location is unavailable: {0}")]
     Unavailable(String),
     #[error("it is missing")]
     Missing,

@@ -1,6 +1,7 @@
 //! Changes of cold data and of the settings.
 
 use super::*;
+use disk::{RealVfs, Vfs};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -16,16 +17,19 @@ fn set_tries_the_location_from_every_node_and_refuses_unsafe_ones() {
     let preview = set(&format!("{} --after 1d --dry-run", folder.display())).unwrap();
     assert_has(&preview, &["3 nodes wrote, read and deleted", "KiB per copy", "no backups are scheduled"]);
     assert_has(&set(&folder.display().to_string()).unwrap_err(), &["nothing was changed", "--yes"]);
-    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    assert_has(&preview, &["cold does not exist yet"]);
+    assert!(!folder.exists());
     assert_has(&sarsen(&client, "cold status").unwrap(), &["is off"]);
 
     let backups = dir.path().join("backups").display().to_string();
     backup(&client, &format!("create {backups}")).unwrap();
     assert_has(&set(&format!("{backups}/cold --yes")).unwrap_err(), &["overlaps the backups"]);
-    assert_has(
-        &set(&format!("{}/data/cold --yes", cluster.nodes[0].dir.display())).unwrap_err(),
-        &["data directory"],
-    );
+    for node in &cluster.nodes {
+        assert_has(
+            &set(&format!("{}/data/cold --yes", node.dir.display())).unwrap_err(),
+            &["data directory"],
+        );
+    }
     assert_has(&set(&format!("{} --after 30m --yes", folder.display())).unwrap_err(), &["at least 2h"]);
     assert_has(&set("--yes").unwrap_err(), &["give a location"]);
 
@@ -124,6 +128,46 @@ fn objects_move_to_a_new_location_and_return_when_the_tier_is_off() {
     scene.await_rewritten(&moved, 0);
     fs::remove_dir_all(other).unwrap();
     scene.assert_whole();
+}
+
+#[test]
+fn drained_node_is_added_again_after_the_objects_of_its_stubs_were_deleted() {
+    let mut scene = Scene::new(3);
+    let old = blocks(&scene.folder());
+    let drained = scene.cluster.nodes[2].address.clone();
+    scene.cluster.add(scene.dir.path(), "", &scene.settings).await_ready();
+    until("the drain", BOUND, || sarsen(&scene.client, &format!("cluster drain {drained}")));
+
+    fill(&scene.client, "m", scene.end - 2 * PERIOD + 1..scene.end);
+    scene.expected = digest(&scene.client, "m[1d]", scene.end);
+    scene.flush();
+    until("the deletion of the old objects", BOUND, || {
+        old.iter().find(|path| path.exists()).map_or(Ok(()), |path| Err(path.display().to_string()))
+    });
+
+    sarsen(&scene.client, &format!("cluster add {drained} --detach")).unwrap();
+    until("stubs of the new objects", BOUND, || {
+        let jobs = sarsen(&scene.client, "jobs list")?;
+        let is_done = jobs.lines().any(|line| line.contains("add") && line.contains("done"));
+        if is_done { Ok(()) } else { Err(jobs) }
+    });
+    scene.assert_whole();
+    scene.cluster.await_safe();
+}
+
+#[test]
+fn status_and_preview_of_off_name_an_unavailable_location() {
+    let scene = Scene::new(1);
+    RealVfs.rename(&scene.folder(), &scene.dir.path().join("away")).unwrap();
+    assert_has(
+        &sarsen(&scene.client, "cold off --dry-run").unwrap(),
+        &["no block returns", "may not be mounted"],
+    );
+    await_tier(&scene.client, "the failure", |tier| tier["failure"].is_string());
+    assert_has(
+        &sarsen(&scene.client, "cold status").unwrap(),
+        &["it fails on this node", "may not be mounted"],
+    );
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn three_nodes_move_a_year_while_one_is_killed_and_a_new_node_downloads_no_value
     cluster.nodes[2].lose();
     cluster.add(dir.path(), "c", &settings).await_ready();
     until("the removal", BOUND, || sarsen(&clients[0], &format!("cluster remove {lost} --lost")));
-    cluster.await_healed(i64::MIN, end + DAY, 2 * BOUND);
+    cluster.await_healed(end - 365 * DAY, end + DAY, 2 * BOUND);
     await_stored(&cluster, count);
     let downloads = Vec::from_iter(
         gateway.take_requests().into_iter().filter(|request| request.path.ends_with(".block")),
