@@ -24,6 +24,7 @@ pub mod matcher;
 pub mod merge;
 pub mod metadata;
 pub mod namespace;
+pub mod paths;
 pub mod replica;
 pub mod reserved;
 pub mod rollup;

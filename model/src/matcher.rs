@@ -85,6 +85,11 @@ impl Matcher {
         Matcher::new(name, MatchOp::Matches, pattern)
     }
 
+    /// Creates a matcher for the values that begin with `prefix`. Fails if that is too long for a regular expression.
+    pub fn with_prefix(name: &str, prefix: &str) -> Result<Matcher, go_regex::Error> {
+        Matcher::new(name, MatchOp::Matches, regex_syntax::escape(prefix) + ".*")
+    }
+
     /// Returns whether a label with this value satisfies the matcher.
     pub fn matches(&self, value: &str) -> bool {
         match (self.op, &self.regex) {

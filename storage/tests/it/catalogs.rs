@@ -5,7 +5,7 @@ use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, OpenMode, Vfs};
 use model::{
     Batch, Deletion, LabelQuery, Labels, MatchOp, Matcher, Replica, Selection, Shard, Sink, Source,
-    TimeRange, namespace,
+    TimeRange, namespace, paths,
 };
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -60,8 +60,9 @@ fn series() -> impl Strategy<Value = Labels> {
     let value = || select(vec!["", "a", "b", "ab"]);
     (select(vec!["default", "default", "x", "y"]), value(), value(), value()).prop_map(
         |(space, name, job, pod)| {
-            let labels =
-                Labels::from_pairs([("__name__", name), ("job", job), ("pod", pod), ("z", "1")]).unwrap();
+            let path = [job, pod, name].join(".");
+            let pairs = [("__name__", name), ("job", job), ("path", &path), ("pod", pod), ("z", "1")];
+            let labels = Labels::from_pairs(pairs).unwrap();
             Labels::from_canonical(&[&namespace::prefix(space), labels.as_bytes()].concat())
         },
     )
@@ -186,6 +187,14 @@ fn answers(engine: &Engine, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec
     let mut answers = vec![format!("{series:?}"), format!("{:?}", engine.label_names(&query).unwrap())];
     for name in ["__name__", "pod", namespace::LABEL] {
         answers.push(format!("{:?}", engine.label_values(name, &query).unwrap()));
+    }
+
+    let whole = engine.label_values("path", &query).unwrap().items;
+    for depth in (1..=3).filter(|_| !selectors.is_empty()) {
+        let hinted = selectors.iter().map(|matchers| [&matchers[..], &[paths::depth_hint(depth)]].concat());
+        let found = engine.label_values("path", &lookup(hinted.collect(), range)).unwrap().items;
+        let expected = BTreeSet::from_iter(whole.iter().map(|path| paths::cut(path, depth)));
+        assert_eq!(found, Vec::from_iter(expected));
     }
 
     for matchers in selectors {

@@ -26,7 +26,7 @@ use crate::shard::{Pace, SLOTS_PER_LOCK, State, fold_head, in_steps};
 use crate::{Result, block};
 use foldhash::HashMap;
 use hashbrown::HashTable;
-use model::{Error, LabelQuery, Labels, Limited, MatchOp, Matcher, SeriesId, TimeRange, namespace};
+use model::{Error, LabelQuery, Labels, Limited, MatchOp, Matcher, SeriesId, TimeRange, namespace, paths};
 use parking_lot::MutexGuard;
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
@@ -35,14 +35,52 @@ use std::sync::{Arc, Weak};
 /// Maximum number of series for which reading their labels is cheaper than reading every posting list.
 const FEW: usize = 64;
 
+/// The text of the values of a head that a lookup of paths cannot return. No label has it.
+const REFUSED: &str = "";
+
 /// A label query without its time range.
 struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
+    /// The depth at which values are [cut](paths::cut).
+    depth: Option<usize>,
 }
 
 impl LookupKey {
+    fn new(name: Option<&str>, mut selectors: Vec<Vec<Matcher>>) -> LookupKey {
+        let depths = selectors.iter().map(|matchers| matchers.iter().find_map(paths::hinted_depth));
+        let depth = depths.collect::<Option<Vec<_>>>().and_then(|depths| depths.into_iter().max());
+        for matchers in &mut selectors {
+            matchers.retain(|matcher| paths::hinted_depth(matcher).is_none());
+        }
+        LookupKey { name: name.map(str::to_owned), selectors, depth: depth.filter(|_| name.is_some()) }
+    }
+
+    /// Returns the text that stands for a name or value in the result.
+    fn text<'a>(&self, whole: &'a str) -> &'a str {
+        self.depth.map_or(whole, |depth| paths::cut(whole, depth))
+    }
+
+    /// Returns whether a series with this value may match, whatever its other labels are.
+    fn admits(&self, value: &str) -> bool {
+        let accepts = |matcher: &Matcher| Some(&matcher.name) != self.name.as_ref() || matcher.matches(value);
+        self.selectors().any(|matchers| matchers.iter().all(accepts))
+    }
+
+    /// Returns whether a series of a head matches.
+    fn matches_slot(&self, head: &Head, slot: u32) -> bool {
+        let value = |name: &str| {
+            let mut labels = head.index.labels_in(slot).map(|label| head.index.pair(label));
+            labels.find_map(|(label, value)| (label == name).then_some(value)).unwrap_or_default()
+        };
+        self.selectors().any(|matchers| {
+            let names_namespace = matchers.iter().any(|matcher| matcher.name == namespace::LABEL);
+            (names_namespace || value(namespace::LABEL).is_empty())
+                && matchers.iter().all(|matcher| matcher.matches(value(&matcher.name)))
+        })
+    }
+
     /// Returns the selectors. Having none means the same as having one without matchers.
     fn selectors(&self) -> impl Iterator<Item = &[Matcher]> {
         self.selectors.iter().map(Vec::as_slice).chain(self.selectors.is_empty().then_some(&[][..]))
@@ -52,6 +90,10 @@ impl LookupKey {
     /// fails.
     fn has_text(&self, text: &str, group: &Group, range: TimeRange) -> Result<Option<bool>> {
         let has_label = match &self.name {
+            Some(name) if self.text(&format!("{text}_")) == text => {
+                let Ok(below) = Matcher::with_prefix(name, text) else { return Ok(None) };
+                below
+            }
             Some(name) => Matcher::equal(name, text),
             None => Matcher::new(text, MatchOp::NotEqual, "").expect("BUG: only a regex can be invalid"),
         };
@@ -198,6 +240,36 @@ struct HeadTexts {
 }
 
 impl HeadTexts {
+    /// Like [`HeadTexts::mark`], for cut values. Visits the series of a text only until one matches.
+    fn mark_paths(
+        &self,
+        key: &LookupKey,
+        state: &mut MutexGuard<'_, State>,
+        range: TimeRange,
+        marks: &mut [bool],
+        refused: u32,
+    ) -> Option<()> {
+        let name = key.name.as_deref().unwrap_or_default();
+        let mut pace = Pace::default();
+        for (at, &text) in self.texts.iter().enumerate().filter(|(_, text)| **text != refused) {
+            let mark = &mut marks[text as usize];
+            if *mark {
+                continue;
+            }
+
+            let label = state.head.index.labels_of(name)[at];
+            for position in 0..state.head.index.slots(label).len() {
+                pace.visit(state)?;
+                let slot = state.head.index.slots(label)[position];
+                if state.head.overlaps(slot, range) && key.matches_slot(&state.head, slot) {
+                    *mark = true;
+                    break;
+                }
+            }
+        }
+        Some(())
+    }
+
     /// Flags the texts that `series`, or all series, have in `range`. Returns `None` if the head was rebuilt meanwhile.
     fn mark(
         &self,
@@ -284,7 +356,11 @@ impl CachedTexts {
         range: TimeRange,
         marks: &mut Vec<bool>,
     ) -> Result<()> {
-        if state.head.may_overlap(range) && self.mark_few_in_head(key, &state.head, range, marks)? {
+        let is_whole = key.depth.is_none();
+        if is_whole
+            && state.head.may_overlap(range)
+            && self.mark_few_in_head(key, &state.head, range, marks)?
+        {
             return Ok(());
         }
 
@@ -292,8 +368,15 @@ impl CachedTexts {
             if self.number_head_texts(key, shard, state).is_none() {
                 continue;
             }
+            let refused = (!is_whole).then(|| self.texts.number(REFUSED));
             let head_texts = &self.heads[usize::from(shard.0)];
             marks.resize(self.texts.ends.len(), false);
+            if let Some(refused) = refused {
+                match head_texts.mark_paths(key, state, range, marks, refused) {
+                    Some(()) => break,
+                    None => continue,
+                }
+            }
             if head_texts.texts.iter().all(|&text| marks[text as usize]) {
                 break;
             }
@@ -368,7 +451,8 @@ impl CachedTexts {
             let values = key.name.as_deref().map(|name| index.labels_of(name));
             for at in positions.map(|at| at as usize) {
                 let text = values.map_or_else(|| index.name(at).0, |labels| index.value(labels[at]));
-                known.texts.push(self.texts.number(text));
+                let is_refused = key.depth.is_some() && !key.admits(text);
+                known.texts.push(self.texts.number(if is_refused { REFUSED } else { key.text(text) }));
             }
             self.has_grown = true;
         })
@@ -387,12 +471,13 @@ impl CachedTexts {
         if !self.catalogs.contains_key(&catalog.number()) {
             let mut texts = Vec::new();
             for matchers in key.selectors() {
-                let mut visit = |text: &str, presence| texts.push((self.texts.number(text), presence));
+                let mut visit =
+                    |text: &str, presence| texts.push((self.texts.number(key.text(text)), presence));
                 if !group.visit_texts(key.name.as_deref(), matchers, &mut visit)? {
                     return Ok(false);
                 }
                 // Each of thousands of selectors may match every text.
-                if key.selectors.len() > 1 {
+                if key.selectors.len() > 1 || key.depth.is_some() {
                     Presence::merge_equal(&mut texts);
                 }
             }
@@ -456,7 +541,8 @@ impl CachedTexts {
         let found = match (&key.name, matching_visible_series(&key.selectors, block)?) {
             (Some(name), None) => {
                 let mut texts = Vec::new();
-                block.visit_values(name, &mut |value| texts.push(self.texts.number(value)))?;
+                block.visit_values(name, &mut |value| texts.push(self.texts.number(key.text(value))))?;
+                texts.dedup();
                 return Ok(texts.into());
             }
             (None, None) => block.label_names()?,
@@ -464,7 +550,9 @@ impl CachedTexts {
             (Some(name), Some(series)) => block.label_values_among(name, &series)?,
             (None, Some(series)) => block.label_names_among(&series)?,
         };
-        Ok(found.iter().map(|text| self.texts.number(text)).collect())
+        let mut texts = Vec::from_iter(found.iter().map(|text| self.texts.number(key.text(text))));
+        texts.dedup();
+        Ok(texts.into())
     }
 
     fn timed(&mut self, key: &LookupKey, block: &block::Reader) -> Result<Box<[(u32, TimeRange)]>> {
@@ -488,7 +576,7 @@ impl CachedTexts {
                 for (label, value) in cursor.labels(number)?.iter() {
                     match name {
                         None => add(self.texts.number(label), span),
-                        Some(name) if name == label => add(self.texts.number(value), span),
+                        Some(name) if name == label => add(self.texts.number(key.text(value)), span),
                         Some(_) => {}
                     }
                 }
@@ -501,7 +589,7 @@ impl CachedTexts {
                 };
                 let mut spans = list.iter().filter_map(|&number| at(number)).map(|at| spans[at]).peekable();
                 if spans.peek().is_some() {
-                    let text = self.texts.number(text);
+                    let text = self.texts.number(key.text(text));
                     spans.for_each(|span| add(text, span));
                 }
             })?;
@@ -564,7 +652,7 @@ impl Engine {
         name: Option<&str>,
         query: &LabelQuery,
     ) -> Result<Limited<String>, Error> {
-        let key = LookupKey { name: name.map(str::to_owned), selectors: query.selectors.clone() };
+        let key = LookupKey::new(name, query.selectors.clone());
         let text = lru::key(name, query.selectors.iter().map(Vec::as_slice));
         self.caches.lookups.with_entry(text, |found| {
             let marks = self.mark(&key, query, found)?;
