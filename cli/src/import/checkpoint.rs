@@ -36,6 +36,10 @@ impl Checkpoint {
         (&options.remote.url, &options.namespace.namespace, options.no_compare, &options.replica_labels)
             .hash(&mut hasher);
         Hash::hash_slice(&options.headers, &mut hasher);
+        // The checkpoints of earlier releases keep their names.
+        if options.graphite {
+            "graphite".hash(&mut hasher);
+        }
         let dir = env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let dir = dir.unwrap_or_else(|| env::home_dir().unwrap_or_default().join(".local/state"));
         let path = dir.join(format!("sarsen/import-{:016x}.json", hasher.finish()));

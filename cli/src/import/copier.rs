@@ -83,10 +83,15 @@ pub struct Copier<'a> {
 
 impl<'a> Copier<'a> {
     pub fn new(options: &'a Options, target: &'a Target<'a>, selector: Vec<Matcher>) -> Copier<'a> {
+        let target_selector = in_target(&selector, &options.labels);
         Copier {
             options,
             target,
-            target_selector: in_target(&selector, &options.labels),
+            target_selector: if options.graphite {
+                super::paths::joined_selector(target_selector)
+            } else {
+                target_selector
+            },
             selector,
             parts: vec![Part::whole(WINDOW_MS)],
             seams: Seams::default(),

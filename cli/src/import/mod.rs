@@ -15,6 +15,7 @@ pub mod export;
 pub mod files;
 mod m3;
 mod part;
+mod paths;
 pub(crate) mod progress;
 pub mod prompb;
 pub mod remote_read;
@@ -61,6 +62,9 @@ pub struct Options {
     /// Copy only the series that match this selector [default: all]
     #[arg(long = "match", value_name = "SELECTOR")]
     selector: Option<String>,
+    /// Copy M3's Graphite series, under their paths, instead of its other series
+    #[arg(long)]
+    graphite: bool,
     #[command(flatten)]
     between: TimeRangeArgs,
     /// Set a label on every series, or remove it if the value is empty. Can be repeated
@@ -154,9 +158,17 @@ pub(crate) fn run(options: &Options, services: &Services) -> Result<()> {
         let profile = options.from_config.as_deref().map(Profile::read).transpose()?.unwrap_or_default();
         let source = Source::discover(&options.from, &profile, options.from_header.clone())?;
         let target = Target::open(options, now)?;
-        let selector = selector.unwrap_or_else(|| vec![Matcher::new("__name__", "!=", "")]);
+        ensure!(
+            !options.graphite || source.is_m3(),
+            "--graphite is for M3; other servers keep the paths as metric names"
+        );
+        let selector = match options.graphite {
+            true => selector.into_iter().flatten().chain([paths::any()]).collect(),
+            false => selector.unwrap_or_else(|| vec![Matcher::new("__name__", "!=", "")]),
+        };
         report(options, &windows::import(&source, &target, options, selector, start..last + 1)?, &target)
     } else {
+        ensure!(!options.graphite, "--graphite is for the URL of an M3 coordinator");
         let store =
             files::store::Store::open(&options.from, services, options.retry_for).context("--from")?;
         ensure!(

@@ -3,6 +3,7 @@
 use super::checkpoint::{Checkpoint, State};
 use super::copier::{Copier, Counts, WINDOW_MS};
 use super::m3::M3;
+use super::paths;
 use super::progress::{self, Progress};
 use super::prompb::Matcher;
 use super::source::{History, Source};
@@ -33,6 +34,7 @@ pub fn import(
     );
     let m3 = source.is_m3().then(|| M3::new(source));
     let history: &dyn History = m3.as_ref().map_or(source, |m3| m3);
+    let history = if options.graphite { &paths::Paths(history) } else { history };
     let future = end + FUTURE_MS.start..end + FUTURE_MS.end;
     if options.between.end.is_none() && history.has_sample(&selector, future) == Some(true) {
         progress::warn(format_args!(
@@ -64,10 +66,11 @@ pub fn import(
         .find_seams(source, if state.next > state.start { state.next + WINDOW_MS } else { state.next }..end);
     if source.is_m3()
         && options.selector.is_none()
-        && source.may_have(&[Matcher::new("__g0__", "!=", "")], state.start.min(end - WINDOW_MS)..end)
+        && !options.graphite
+        && source.may_have(&[paths::any()], state.start.min(end - WINDOW_MS)..end)
     {
         progress::warn(format_args!(
-            "M3 may have Graphite series, with `__g0__` and without a metric name, which are not copied; read them through its Graphite API, and send them as Graphite lines"
+            "M3 may have Graphite series, with `__g0__` and without a metric name, which are not copied; import them with --graphite"
         ));
     }
 

@@ -14,6 +14,8 @@ struct Coordinator {
     /// The series of the unaggregated namespace, and of the one with the policy `5m:720h`.
     raw: Vec<(&'static str, Samples)>,
     aggregated: Vec<(&'static str, Samples)>,
+    /// The Graphite series of the unaggregated namespace, by path.
+    graphite: Vec<(&'static str, Samples)>,
     lists_namespaces: bool,
     /// Longer reads are shortened without a sign, and larger answers are cut with one.
     range_ms_max: Option<i64>,
@@ -97,6 +99,17 @@ impl Coordinator {
             let add = |series: Series, (time, value)| series.sample(time, value);
             found.push(samples.into_iter().fold(Series::new(&[("__name__", name)]), add));
         }
+        for (path, samples) in
+            self.graphite.iter().filter(|_| query.matchers.iter().all(|one| one.name == "__g0__"))
+        {
+            let mut labels =
+                Vec::from_iter(path.split('.').enumerate().map(|(at, node)| (format!("__g{at}__"), node)));
+            labels.sort();
+            let samples = samples.iter().filter(|(time, _)| (start..query.end_ms).contains(time));
+            found.push(
+                samples.fold(Series::new(&labels), |series, (time, value)| series.sample(*time, *value)),
+            );
+        }
         // A result has the encoding of a write request.
         (status, Message::new().bytes(1, v1::request(&found)).snappy())
     }
@@ -150,4 +163,23 @@ fn series_that_exist_only_aggregated_are_copied_with_their_resets() {
     for (name, samples) in only_aggregated {
         assert_eq!(stored(&node.client, name), samples, "{name}");
     }
+}
+
+#[test]
+fn graphite_series_are_copied_under_their_paths_on_request() {
+    const PATH: &str = "a.b.c.d.e.f.g.h.i.j.k.l";
+    let samples = minutes(recent_window(), 100, 1);
+    let coordinator = Coordinator {
+        raw: vec![("m", samples.clone())],
+        graphite: vec![(PATH, samples.clone())],
+        ..Coordinator::default()
+    };
+    let url = coordinator.start();
+    let dir = temporary();
+    let node = start(&dir, "node", &[]);
+
+    let text = succeeds(dir.path(), &url, node.client.url(), &["--start=now-20d"]);
+    assert_contains(&text, &["import them with --graphite"]);
+    succeeds(dir.path(), &url, node.client.url(), &["--start=now-20d", "--graphite"]);
+    assert_eq!(stored(&node.client, &format!("{{'{PATH}'}}")), samples);
 }
