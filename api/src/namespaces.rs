@@ -30,6 +30,9 @@ pub struct Namespace {
     /// The interval in which reads return one sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dedup_interval: Option<String>,
+    /// The steps of Graphite's series by pattern, such as `stats.**:10s;carbon.**:1m`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graphite_steps: Option<String>,
     /// A JSON list of relabelling rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_relabel_configs: Option<String>,

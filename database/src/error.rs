@@ -53,3 +53,12 @@ impl From<query::Error> for Error {
         }
     }
 }
+
+impl From<graphite::Error> for Error {
+    fn from(error: graphite::Error) -> Error {
+        match error {
+            graphite::Error::Source(error) => Error::Data(error),
+            graphite::Error::Invalid(message) => Error::Invalid(message),
+        }
+    }
+}

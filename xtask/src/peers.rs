@@ -113,6 +113,28 @@ pub fn sender_libraries() -> Result<[PathBuf; 2]> {
     Ok([python, home.join("node_modules")])
 }
 
+/// Installs graphite-web, and returns its module path.
+pub fn graphite_web() -> Result<PathBuf> {
+    let version = output(Command::new("python3").arg("--version")).unwrap_or_default();
+    let has_pip = output(Command::new("python3").args(["-m", "pip", "--version"])).is_ok();
+    let is_supported = ["3.10.", "3.11."].iter().any(|supported| version.contains(supported));
+    ensure!(has_pip && is_supported, Missing("Python 3.10 or 3.11 with pip, for graphite-web"));
+
+    let list = workspace::root().join("tests/graphite/requirements.txt");
+    let wanted = version + &fs::read_to_string(&list).context("reading the list of libraries")?;
+    let home = workspace::target_dir()?.join("peers/graphite-web");
+    let stamp = home.join("installed");
+    if fs::read_to_string(&stamp).ok().as_ref() != Some(&wanted) {
+        println!("fetching graphite-web (from PyPI, below {})", home.display());
+        let _ = fs::remove_dir_all(&home);
+        let mut pip = Command::new("python3");
+        pip.args(["-m", "pip", "install", "--target"]).arg(&home).env("GRAPHITE_NO_PREFIX", "true");
+        output(pip.arg("--requirement").arg(list))?;
+        fs::write(&stamp, wanted)?;
+    }
+    Ok(home)
+}
+
 /// Wrapper script that starts the unpacked Chromium with its unpacked libraries and fonts.
 const CHROMIUM_SCRIPT: &str = r#"#!/bin/sh
 home=$(dirname "$0")

@@ -27,6 +27,7 @@ pub fn optional_settings(ns: &api::Namespace) -> impl Iterator<Item = (&str, Opt
         ("ha_replica_label", &ns.ha_replica_label),
         ("ha_group_labels", &ns.ha_group_labels),
         ("dedup_interval", &ns.dedup_interval),
+        ("graphite_steps", &ns.graphite_steps),
         (RELABEL, &ns.write_relabel_configs),
     ];
     let other =

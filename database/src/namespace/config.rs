@@ -11,6 +11,7 @@ use cluster_core::quorum::Consistency;
 use cluster_core::view::{self, View};
 use common::setting::{Durability, Retention, Setting};
 use common::terminal::shell_word;
+use graphite::Steps;
 use ingest::pairs::PairLabels;
 use ingest::relabel::Program;
 use model::downsample::{Downsampling, Tier};
@@ -88,6 +89,7 @@ settings! {
     ha_group_labels: Vec<String> = vec!["cluster".to_owned()], group_labels, |names: &[String]| names.join(",");
     /// In milliseconds.
     dedup_interval: Option<i64> = None, interval, |ms: &Option<i64>| or_off(&ms.map(common::time::print_duration_ms));
+    graphite_steps: Steps = Steps::default(), steps, |steps: &Steps| or_off(&(!steps.is_empty()).then_some(steps));
     write_relabel_configs: Vec<RelabelRule> = Vec::new(), relabel_rules, print_relabel_rules;
 }
 
@@ -240,6 +242,10 @@ fn standard<T: Setting>(text: &str) -> Result<T, String> {
 
 fn consistency(text: &str) -> Result<Consistency, String> {
     text.to_ascii_lowercase().parse().map_err(|_| format!("`{text}` is not `one`, `majority` or `all`"))
+}
+
+fn steps(text: &str) -> Result<Steps, String> {
+    Steps::parse(if text == OFF { "" } else { text })
 }
 
 fn limit(text: &str) -> Result<Option<u64>, String> {

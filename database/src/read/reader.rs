@@ -201,38 +201,69 @@ impl Reader {
         params: Params,
         attempt: impl Fn(&query::Engine, &Params) -> Result<Answer, query::Error>,
     ) -> Result<Answer, Error> {
-        let mut options = self.settings.query.clone();
-        let own = lowest(&self.namespaces, |config| config.query_samples_max);
-        let own = own.filter(|_| self.scope().purpose != Purpose::State);
-        let own =
-            own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
-        let engine = query::Engine::new(options);
         let needs_all_steps = self.scope().purpose == Purpose::Rule;
         let params =
             Params { account: self.account().clone(), pacer: self.pacer.clone(), needs_all_steps, ..params };
-        let attempt = |engine, params| loop {
-            let answer = attempt(engine, params);
+        let answer = self.within_limits(|samples_max| {
+            let engine = query::Engine::new(query::Options { samples_max, ..self.settings.query.clone() });
+            Ok(attempt(&engine, &params)?)
+        })?;
+        self.count_query(answer.samples_read);
+        Ok(answer)
+    }
+
+    /// Runs a request in Graphite's language. Returns its result, and the warnings of its reads.
+    pub fn graphite<T>(
+        &self,
+        request: impl Fn(&graphite::Evaluator) -> Result<T, graphite::Error>,
+    ) -> Result<(T, Vec<Warning>), Error> {
+        let scoped = self.scope().labels.iter().map(|(name, _)| name.clone());
+        let tenant = (self.namespaces.len() > 1).then(|| model::namespace::TENANT_LABEL.to_owned());
+        let hidden_labels = Vec::from_iter(scoped.chain(tenant));
+        let pace = || self.pacer.0.iter().for_each(|pace| pace(self.account()));
+
+        self.within_limits(|points_max| {
+            let options = graphite::Options {
+                steps: self.namespaces.iter().map(|one| &one.config.graphite_steps).collect(),
+                hidden_labels: hidden_labels.clone(),
+                points_max,
+                series_max: self.settings.query.series_max,
+            };
+            let evaluator = graphite::Evaluator::new(&self.source, self.account(), &options, &pace);
+            let result = request(&evaluator)?;
+            self.count_query(evaluator.samples_read());
+            Ok((result, evaluator.warnings()))
+        })
+    }
+
+    /// Runs `attempt` with the maximum number of samples in memory, and again if the data has changed under it.
+    fn within_limits<T>(&self, attempt: impl Fn(u64) -> Result<T, Error>) -> Result<T, Error> {
+        let node_max = self.settings.query.samples_max;
+        let own = lowest(&self.namespaces, |config| config.query_samples_max);
+        let own = own.filter(|(max, _)| self.scope().purpose != Purpose::State && *max < node_max);
+        let attempt = |_| loop {
+            let answer = attempt(own.map_or(node_max, |(max, _)| max));
             // The deletion may have taken raw samples that a rollup has replaced since the read was planned.
             let snapshot = self.catalog.snapshot();
             if snapshot.view.deleted == self.deleted || !self.source.follow_rollups(&snapshot) {
                 return answer;
             }
         };
-        let run = || retry_after_damage(|_| Ok(attempt(&engine, &params)?));
-        let answer = match run() {
+
+        let answer = match retry_after_damage(attempt) {
             // The next attempt leaves out the cold samples that cannot be read.
-            Err(Error::Data(model::Error::Cold { .. })) if self.scope().partial => run(),
+            Err(Error::Data(model::Error::Cold { .. })) if self.scope().partial => {
+                retry_after_damage(attempt)
+            }
             answer => answer,
         };
-        let answer = match (answer, own) {
+        match (answer, own) {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
                 Some((_, namespace)),
-            ) => return Err(self.too_many_samples(namespace)),
-            (answer, _) => answer?,
-        };
-        self.count_query(answer.samples_read);
-        Ok(answer)
+            ) => Err(self.too_many_samples(namespace)),
+            (answer, _) => answer,
+        }
     }
 
     /// Counts a read that `query_samples_max` of `namespace` refuses, and returns its error.

@@ -112,6 +112,11 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 32))]
     pub dedup_interval: Option<String>,
 
+    /// The steps of Graphite's series by pattern, such as `stats.**:10s;carbon.**:1m`, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16384))]
+    pub graphite_steps: Option<String>,
+
     /// Relabelling rules for written series, as the text of a YAML list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 65536))]

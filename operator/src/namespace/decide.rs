@@ -211,6 +211,7 @@ fn settings(spec: &NamespaceSpec) -> Settings {
         ("ha_replica_label", &spec.ha_replica_label),
         ("ha_group_labels", &spec.ha_group_labels),
         ("dedup_interval", &spec.dedup_interval),
+        ("graphite_steps", &spec.graphite_steps),
         ("write_relabel_configs", &spec.write_relabel_configs),
     ];
     all.into_iter().filter_map(|(setting, text)| Some((setting.to_owned(), text.clone()?))).collect()

@@ -76,6 +76,10 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         }
         (namespace, path) = (Some(name), Cow::Owned(route.to_owned()));
     }
+    // M3 has Graphite's routes below this prefix.
+    if let Some(route) = path.strip_prefix("/api/v1").filter(|route| route.starts_with("/graphite/")) {
+        path = Cow::Owned(route.to_owned());
+    }
     if let Cow::Owned(path) = path {
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         // Cannot fail: the URI was valid, and only slashes and prefixes were removed.
@@ -87,7 +91,9 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     let cors = Cors::of(request.headers(), &app.config.http_cors_origins);
     let path = request.uri().path();
     let mut response = match *request.method() {
-        Method::OPTIONS if path.starts_with("/api/v1/") => StatusCode::NO_CONTENT.into_response(),
+        Method::OPTIONS if path.starts_with("/api/v1/") || path.starts_with("/graphite/") => {
+            StatusCode::NO_CONTENT.into_response()
+        }
         // Prometheus supports HEAD only for the health probes. Elsewhere it would run a query and discard the result.
         Method::HEAD if !path.starts_with("/-/") && !path.ends_with("/ping") => {
             StatusCode::METHOD_NOT_ALLOWED.into_response()

@@ -22,6 +22,7 @@ mod export;
 mod features;
 mod federate;
 mod front;
+mod graphite;
 pub mod grpc;
 mod gzip;
 mod health;
@@ -164,6 +165,14 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/graph", get(rules::graph)),
         ("/ui/{file}", get(page::file)),
         ("/federate", get(federate::federate)),
+        ("/graphite/render", stream(graphite::render)),
+        ("/graphite/metrics/find", stream(graphite::find)),
+        ("/graphite/metrics/expand", stream(graphite::expand)),
+        ("/graphite/tags/autoComplete/tags", stream(graphite::tags)),
+        ("/graphite/tags/autoComplete/values", stream(graphite::values)),
+        ("/graphite/functions", read(graphite::functions)),
+        ("/graphite/version", read(graphite::version)),
+        ("/graphite/events/get_data", read(graphite::events)),
     ];
     let monitoring = vec![
         ("/api/v1/status/runtimeinfo", get(status::runtimeinfo)),

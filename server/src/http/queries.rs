@@ -62,6 +62,9 @@ pub fn record(
 ) -> api::QueryRecord {
     let query = match params.get("query") {
         Some(expression) => shorten(expression),
+        None if params.has("target") => {
+            shorten(&params.all("target").take(1000).collect::<Vec<_>>().join(", "))
+        }
         None => shorten(&params.all("match[]").take(1000).collect::<Vec<_>>().join(" or ")),
     };
     let time = |name| params.optional_time(name).ok().flatten();

@@ -119,13 +119,17 @@ fn parse_for_printing(context: &Context, params: &Params) -> Result<Expr, ApiErr
 }
 
 fn text<'a>(context: &Context, params: &'a Params) -> Result<&'a str, ApiError> {
-    let text = params.get("query").unwrap_or("");
+    checked_text(context, "query", params.get("query").unwrap_or(""))
+}
+
+/// Returns `text`, a value of the parameter `name`, unless it is too long for a query.
+pub fn checked_text<'a>(context: &Context, name: &str, text: &'a str) -> Result<&'a str, ApiError> {
     let max = context.app.config.limits.query_text_bytes_max.0;
     if text.len() as u64 > max {
         let got = text.len() as u64;
         let error =
             model::Error::Limit { what: "bytes of a query", key: "limits.query_text_bytes_max", max, got };
-        return Err(ApiError::parameter("query", error).by(Rejected("limits.query_text_bytes_max")));
+        return Err(ApiError::parameter(name, error).by(Rejected("limits.query_text_bytes_max")));
     }
     Ok(text)
 }

@@ -109,7 +109,9 @@ fn no_route_shows_anything_of_another_namespace() {
             server::http::routes().into_iter().filter(|route| route.1 == Access::Namespaced(Role::Read));
         for ((path, ..), (name, word)) in reading.flat_map(|route| TEAMS.map(|team| (route.clone(), team))) {
             let route = path.trim_start_matches("/api/v1/");
-            let mut target = path.replace("{name}", "__name__").replace("{file}", "icon.svg");
+            let mut target = crate::scope::with_graphite_query(path)
+                .replace("{name}", "__name__")
+                .replace("{file}", "icon.svg");
             if ["series", "export", "/federate"].contains(&route) {
                 target = with(&target, &format!("match[]={ALL}"));
             }

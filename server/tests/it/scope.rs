@@ -28,7 +28,16 @@ pub fn remote_read(is_streamed: bool) -> Vec<u8> {
 pub const WITHOUT_SERIES: &str = "format_query parse_query rules alerts alertmanagers targets targets/metadata scrape_pools \
     status/events status/namespaces status/problems status/senders \
     features status/buildinfo status/runtimeinfo status/config status/flags status/walreplay status/node status/cluster \
-    status/placement status/queries status/user admin/jobs admin/jobs/{id} / /graph /ui/{file} /metrics";
+    status/placement status/queries status/user admin/jobs admin/jobs/{id} / /graph /ui/{file} /metrics \
+    /graphite/functions /graphite/version /graphite/events/get_data";
+
+/// Returns `path` with the parameters that make it list all series, if it is one of Graphite's routes.
+pub fn with_graphite_query(path: &str) -> String {
+    match path.starts_with("/graphite/") {
+        true => with(path, "target=seriesByTag(%27name=~.%27)&query=*&tag=name"),
+        false => path.to_owned(),
+    }
+}
 
 #[test]
 fn every_read_route_obeys_or_refuses_extra_labels_and_filters() {
@@ -47,7 +56,7 @@ fn every_read_route_obeys_or_refuses_extra_labels_and_filters() {
         if WITHOUT_SERIES.split(' ').any(|other| other == name) {
             continue;
         }
-        let mut target = with(&path.replace("{name}", "__name__"), &query);
+        let mut target = with(&with_graphite_query(path).replace("{name}", "__name__"), &query);
         if ["series", "export", "/federate"].contains(&name) {
             target = with(&target, &format!("match[]={all}"));
         }

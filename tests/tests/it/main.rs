@@ -17,6 +17,7 @@ mod downsampling;
 mod engines;
 mod exchange;
 mod expressions;
+mod graphite;
 mod import;
 mod manual;
 mod memory;

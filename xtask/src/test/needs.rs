@@ -25,6 +25,7 @@ enum Need {
     DebianPeers,
     DebianSenders,
     SenderLibraries,
+    GraphiteWeb,
     ManualTools,
     Compose,
     S3,
@@ -35,10 +36,11 @@ enum Need {
 }
 
 /// The needs that are met by downloads.
-const DOWNLOADS: [Need; 10] = [
+const DOWNLOADS: [Need; 11] = [
     Need::DebianPeers,
     Need::DebianSenders,
     Need::SenderLibraries,
+    Need::GraphiteWeb,
     Need::ManualTools,
     Need::Compose,
     Need::S3,
@@ -71,6 +73,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "haproxy" | "jq" => &[Need::ManualTools],
             "collectd" | "influx" => &[Need::DebianSenders],
             "the senders' libraries" => &[Need::SenderLibraries],
+            "graphite-web" => &[Need::GraphiteWeb],
             "docker-compose" => &[Need::Compose],
             "seaweedfs" => &[Need::S3],
             "helm" => &[Need::Helm],
@@ -169,6 +172,7 @@ impl Environment {
                 self.set("PYTHONPATH", python);
                 self.set("NODE_PATH", node);
             }
+            Need::GraphiteWeb => self.set("GRAPHITE_WEB", peers::graphite_web()?),
             Need::ManualTools => self.set("PATH", peers::manual_tools(&self.variables["PATH"])?),
             Need::Compose => self.set("PATH", peers::compose(&self.variables["PATH"])?),
             Need::S3 => self.set("PATH", peers::seaweedfs(&self.variables["PATH"])?),

@@ -14,7 +14,7 @@ const LAYERS: [&[&str]; 15] = [
     &["model", "api", "common", "fleet", "operator-resources"],
     &["disk", "operator-plan"],
     &["block"],
-    &["ingest", "query", "storage", "cluster-core"],
+    &["ingest", "query", "graphite", "storage", "cluster-core"],
     &["cluster-control", "cluster-transport", "cluster-testing"],
     &["cluster-replication"],
     &["cluster-node"],
@@ -30,13 +30,14 @@ const LAYERS: [&[&str]; 15] = [
 const CLI_IMPORTS: [&str; 4] = ["api", "common", "fleet", "go-regex"];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
-const PURE: [&str; 10] = [
+const PURE: [&str; 11] = [
     "model",
     "api",
     "disk",
     "block",
     "storage",
     "query",
+    "graphite",
     "ingest",
     "cluster-core",
     "cluster-control",
@@ -83,7 +84,8 @@ pub fn directions(metadata: &Value) -> Vec<String> {
             let Some(other) = dependency["name"].as_str() else { continue };
             let is_ours = dependency["path"].is_string();
             // The crates in `cluster/` must not import the crates on the same layer as `cluster`.
-            let is_sibling = name.starts_with("cluster") && ["ingest", "query", "storage"].contains(&other);
+            let is_sibling =
+                name.starts_with("cluster") && ["ingest", "query", "graphite", "storage"].contains(&other);
             let is_private = other.starts_with("operator-") && !name.starts_with("operator");
             if is_ours && (is_sibling || is_private || layer(other).is_none_or(|other| other >= own)) {
                 problems.push(format!(

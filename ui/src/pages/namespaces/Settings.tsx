@@ -63,6 +63,7 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           {text("ha_replica_label", "Replica label")}
           {text("ha_group_labels", "Group labels", "cluster")}
           {text("dedup_interval", "Deduplication interval")}
+          {text("graphite_steps", "Steps for Graphite", "inferred. Example: stats.**:10s")}
           {text("downsample", "Downsampling", "off, or 5m:1y,1h:5y")}
           {text("retention_rules", "Series that expire sooner", 'off. Example: {env="dev"}:7d', "textarea")}
           {text(

@@ -66,6 +66,12 @@ spec:
                 - fsync
                 - interval
                 type: string
+              graphiteSteps:
+                description: >-
+                  The steps of Graphite's series by pattern, such as `stats.**:10s;carbon.**:1m`,
+                  or `off`.
+                maxLength: 16384
+                type: string
               haGroupLabels:
                 description: The labels that name a group of replicas, separated by commas.
                 maxLength: 1024
