@@ -136,21 +136,31 @@ fn drained_node_is_added_again_after_the_objects_of_its_stubs_were_deleted() {
     let old = blocks(&scene.folder());
     let drained = scene.cluster.nodes[2].address.clone();
     scene.cluster.add(scene.dir.path(), "", &scene.settings).await_ready();
-    until("the drain", BOUND, || sarsen(&scene.client, &format!("cluster drain {drained}")));
+    let run_job = |kind: &str| {
+        until("the start of the job", BOUND, || {
+            sarsen(&scene.client, &format!("cluster {kind} {drained} --detach"))
+        });
+        until("the end of the job", BOUND, || {
+            let jobs = sarsen(&scene.client, "jobs list")?;
+            let is_done =
+                jobs.lines().any(|line| line.contains(&format!(" {kind} ")) && line.contains(" done "));
+            if is_done { Ok(()) } else { Err(jobs) }
+        });
+    };
+    run_job("drain");
 
-    fill(&scene.client, "m", scene.end - 2 * PERIOD + 1..scene.end);
-    scene.expected = digest(&scene.client, "m[1d]", scene.end);
+    fill(&scene.client, "late", scene.end - HOUR..scene.end);
     scene.flush();
+    sarsen(&scene.client, &format!("cold set {}/other --yes", scene.dir.path().display())).unwrap();
     until("the deletion of the old objects", BOUND, || {
         old.iter().find(|path| path.exists()).map_or(Ok(()), |path| Err(path.display().to_string()))
     });
-
-    sarsen(&scene.client, &format!("cluster add {drained} --detach")).unwrap();
-    until("stubs of the new objects", BOUND, || {
-        let jobs = sarsen(&scene.client, "jobs list")?;
-        let is_done = jobs.lines().any(|line| line.contains("add") && line.contains("done"));
-        if is_done { Ok(()) } else { Err(jobs) }
+    until("no stubs on the drained node", BOUND, || {
+        let (_, cold) = sizes(&scene.cluster.nodes[2])?;
+        if cold == 0 { Ok(()) } else { Err(format!("{cold} cold bytes")) }
     });
+
+    run_job("add");
     scene.assert_whole();
     scene.cluster.await_safe();
 }
