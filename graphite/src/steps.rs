@@ -98,7 +98,7 @@ impl fmt::Debug for Steps {
     }
 }
 
-/// What the samples of a series say about its step, in seconds.
+/// The step that the samples of a series imply, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inferred {
     /// Most samples follow each other at this step.

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
-/// What happens to a request for a block.
+/// The treatment of requests for blocks.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub enum Mode {
     #[default]

@@ -59,7 +59,7 @@ pub(super) struct Piece {
     bytes: u64,
 }
 
-/// What one replica has in the time of a period.
+/// The blocks and stubs of one replica in the time of a period.
 #[derive(Message)]
 pub(super) struct Report {
     /// The keys of the objects of which it has a stub.

@@ -140,13 +140,13 @@ mod tests {
         let slots = Arc::new(SlotPool::new(2));
         let (mut stalled, mut releases) = (Vec::new(), Vec::new());
         for peer in [A, B] {
-            let slot = at_once(&slots, peer).await.expect("nobody works");
+            let slot = at_once(&slots, peer).await.expect("the pool has a free slot");
             let (go, gone) = oneshot::channel::<()>();
             let (waits, waiting) = oneshot::channel();
             stalled.push(spawn_blocking(move || {
                 slot.serve(|| {
                     send(true, || {
-                        waits.send(()).expect("somebody listens");
+                        waits.send(()).expect("the test is waiting");
                         gone.blocking_recv().expect("it ends")
                     });
                     assert!(CURRENT.with(|slot| slot.borrow().working.is_some()));
@@ -168,7 +168,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn request_that_waits_for_the_cold_tier_delays_no_other_until_it_sends() {
         let slots = Arc::new(SlotPool::new(1));
-        let slot = at_once(&slots, A).await.expect("nobody works");
+        let slot = at_once(&slots, A).await.expect("the pool has a free slot");
         let runtime = Handle::current();
         let request = move || {
             let is_free = || runtime.block_on(at_once(&slots, A)).is_some();
