@@ -55,11 +55,13 @@ pub(crate) fn matchers<'a>(texts: impl Iterator<Item = &'a str>, account: &Accou
 }
 
 impl Evaluator<'_> {
+    fn is_hidden(&self, label: &str) -> bool {
+        self.options.hidden_labels.iter().any(|hidden| hidden == label)
+    }
+
     /// Returns the tags of a series, except for its path.
     pub(crate) fn tags_of<'a>(&self, labels: &'a Labels) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let labels = labels.iter().filter(|(label, _)| {
-            *label != METRIC_NAME && !self.options.hidden_labels.iter().any(|hidden| hidden == label)
-        });
+        let labels = labels.iter().filter(|(label, _)| *label != METRIC_NAME && !self.is_hidden(label));
         labels.map(|(label, value)| (tag_of(label), value))
     }
 
@@ -75,7 +77,8 @@ impl Evaluator<'_> {
         let found = self.source.label_names(&self.lookup(selector.clone(), range, None))?;
         self.warn(&found.warnings);
 
-        let is_new = |label: &&String| selector.iter().all(|one| one.name != **label);
+        let is_new =
+            |label: &&String| !self.is_hidden(label) && selector.iter().all(|one| one.name != **label);
         let tags = found.items.iter().filter(is_new).map(|label| tag_of(label));
         let mut tags = Vec::from_iter(tags.filter(|tag| tag.starts_with(prefix)).map(str::to_owned));
         tags.sort_unstable();
@@ -92,8 +95,14 @@ impl Evaluator<'_> {
         range: Range,
         limit: usize,
     ) -> Result<Vec<String>> {
-        let by_prefix = (!prefix.is_empty()).then(|| format!("{tag}=~{}", regex_syntax::escape(prefix)));
-        let selector = matchers(expressions.iter().copied().chain(by_prefix.as_deref()), self.account)?;
+        let mut selector = matchers(expressions.iter().copied(), self.account)?;
+        if self.is_hidden(label_of(tag)) {
+            return Ok(Vec::new());
+        }
+        if !prefix.is_empty() {
+            selector.push(Matcher::with_prefix(label_of(tag), prefix, self.account)?);
+        }
+
         let found = self.source.label_values(label_of(tag), &self.lookup(selector, range, Some(limit)))?;
         self.warn(&found.warnings);
         Ok(found.items)

@@ -86,8 +86,8 @@ impl Matcher {
     }
 
     /// Creates a matcher for the values that begin with `prefix`. Fails if that is too long for a regular expression.
-    pub fn with_prefix(name: &str, prefix: &str) -> Result<Matcher, go_regex::Error> {
-        Matcher::new(name, MatchOp::Matches, regex_syntax::escape(prefix) + ".*")
+    pub fn with_prefix(name: &str, prefix: &str, account: &Account) -> Result<Matcher, go_regex::Error> {
+        Matcher::within(name.to_owned(), MatchOp::Matches, regex_syntax::escape(prefix) + ".*", account)
     }
 
     /// Returns whether a label with this value satisfies the matcher.

@@ -43,7 +43,7 @@ pub trait Source: Send + Sync {
     /// Returns the label names of the matching series, sorted.
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error>;
 
-    /// Returns the values of the label `name` in the matching series, sorted. It may [cut](crate::paths) them on request.
+    /// Returns the values of the label `name` in the matching series, sorted. It may [cut](crate::paths) metric names on request.
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error>;
 
     /// Returns the metadata of one metric family, or of all families, sorted by name.

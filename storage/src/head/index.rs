@@ -5,10 +5,12 @@
 //!
 //! Posting lists grow by doubling. Smaller steps make inserts 20% slower and save less than 1 MiB at 100,000 series.
 
+use super::sorted::SortedNames;
 use crate::Result;
 use crate::postings::{self, Values};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
+use model::labels::METRIC_NAME;
 use model::{Matcher, labels, namespace, varint};
 use smallvec::SmallVec;
 use std::borrow::Cow;
@@ -31,6 +33,12 @@ impl Strings {
     fn get(&self, number: u32) -> &[u8] {
         let from = number.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
         &self.bytes[from as usize..self.ends[number as usize] as usize]
+    }
+
+    /// Returns the value in the canonical bytes of a label.
+    #[inline]
+    fn value(&self, number: u32) -> &[u8] {
+        labels::take_pair(self.get(number)).expect("BUG: a label without a value").1
     }
 
     fn len(&self) -> u32 {
@@ -80,6 +88,7 @@ pub struct Index {
     by_bytes: HashTable<u32>,
     names: Vec<Name>,
     by_name: HashTable<u32>,
+    metric_names: SortedNames,
     hasher: RandomState,
     /// Heap memory of the posting lists and the names.
     list_bytes: usize,
@@ -216,6 +225,10 @@ impl Index {
         labels.push(label.len(), |bytes| bytes.extend_from_slice(label));
         self.slots.push(Slots::new());
         let (name, _) = labels::Pairs::new(label).next().expect("BUG: a label without a name");
+        if name == METRIC_NAME.as_bytes() {
+            self.metric_names.insert(number, |label| self.labels.value(label));
+        }
+
         let name = self.intern_name(name);
         let of_name = &mut self.names[name as usize].labels;
         let before = of_name.capacity();
@@ -314,6 +327,17 @@ impl Index {
         self.find_name(name.as_bytes()).map_or(&[], |n| &self.names[n as usize].labels)
     }
 
+    /// Returns the label number of the metric name at a position of [`SortedNames`].
+    pub fn metric_name_at(&self, position: usize) -> Option<u32> {
+        self.metric_names.get(position)
+    }
+
+    /// Returns the next position of a metric name. It may skip the names that sort before `prefix` or begin with it.
+    pub fn next_metric_name(&self, position: usize, prefix: Option<&[u8]>) -> usize {
+        let skip = |prefix| self.metric_names.skip(position, prefix, |label| self.labels.value(label));
+        prefix.map_or(position + 1, skip)
+    }
+
     /// Returns the posting list of an exact name-value pair.
     fn slots_of(&self, name: &str, value: &str) -> &[u32] {
         let mut label = Vec::with_capacity(name.len() + value.len() + 12);
@@ -328,7 +352,8 @@ impl Index {
     /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
         let lists = self.slots.capacity() * size_of::<Slots>() + self.names.capacity() * size_of::<Name>();
-        let tables = self.by_bytes.allocation_size() + self.by_name.allocation_size();
+        let tables =
+            self.by_bytes.allocation_size() + self.by_name.allocation_size() + self.metric_names.memory();
         self.labels.memory() + self.series.memory() + lists + self.list_bytes + tables
     }
 }
@@ -382,8 +407,21 @@ impl postings::Index for Index {
             let lists = words.iter().map(|value| Cow::from(self.slots_of(name, value)));
             return Ok(lists.filter(|list| !list.is_empty()).collect());
         }
-        let labels = labels.iter().filter(|&&n| values.contains(self.value(n)));
-        Ok(labels.map(|&n| Cow::from(self.slots(n))).collect())
+        if name != METRIC_NAME {
+            let labels = labels.iter().filter(|&&n| values.contains(self.value(n)));
+            return Ok(labels.map(|&n| Cow::from(self.slots(n))).collect());
+        }
+
+        let mut lists = Vec::new();
+        let mut position = 0;
+        while let Some(label) = self.metric_name_at(position) {
+            let verdict = values.test(self.value(label));
+            if verdict.is_member {
+                lists.push(Cow::from(self.slots(label)));
+            }
+            position = self.next_metric_name(position, verdict.excluded_through.as_deref());
+        }
+        Ok(lists)
     }
 }
 

@@ -26,6 +26,7 @@ mod rebuild;
 mod run;
 mod series;
 mod side;
+mod sorted;
 mod spans;
 
 use activity::Activity;

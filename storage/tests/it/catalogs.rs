@@ -58,10 +58,10 @@ enum Step {
 
 fn series() -> impl Strategy<Value = Labels> {
     let value = || select(vec!["", "a", "b", "ab"]);
-    (select(vec!["default", "default", "x", "y"]), value(), value(), value()).prop_map(
+    let name = select(vec!["", "a", "b", "ab", "a.", "a.b", "a.a.b", "a.b.a", "a.b.b", "b.a"]);
+    (select(vec!["default", "default", "x", "y"]), name, value(), value()).prop_map(
         |(space, name, job, pod)| {
-            let path = [job, pod, name].join(".");
-            let pairs = [("__name__", name), ("job", job), ("path", &path), ("pod", pod), ("z", "1")];
+            let pairs = [("__name__", name), ("job", job), ("pod", pod), ("z", "1")];
             let labels = Labels::from_pairs(pairs).unwrap();
             Labels::from_canonical(&[&namespace::prefix(space), labels.as_bytes()].concat())
         },
@@ -189,12 +189,18 @@ fn answers(engine: &Engine, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec
         answers.push(format!("{:?}", engine.label_values(name, &query).unwrap()));
     }
 
-    let whole = engine.label_values("path", &query).unwrap().items;
-    for depth in (1..=3).filter(|_| !selectors.is_empty()) {
-        let hinted = selectors.iter().map(|matchers| [&matchers[..], &[paths::depth_hint(depth)]].concat());
-        let found = engine.label_values("path", &lookup(hinted.collect(), range)).unwrap().items;
-        let expected = BTreeSet::from_iter(whole.iter().map(|path| paths::cut(path, depth)));
-        assert_eq!(found, Vec::from_iter(expected));
+    for (depth, pattern) in [(1, ".*"), (2, r"a\..*"), (2, r"[^.]*\.b(\..*)?"), (3, "a.b.a|b")] {
+        let pattern = Matcher::new("__name__", MatchOp::Matches, pattern).unwrap();
+        let names = |more: &[Matcher]| {
+            let selectors = selectors.iter().map(|matchers| [matchers, more].concat());
+            engine.label_values("__name__", &lookup(selectors.collect(), range)).unwrap().items
+        };
+
+        let whole = names(std::slice::from_ref(&pattern));
+        if !selectors.is_empty() {
+            let expected = BTreeSet::from_iter(whole.iter().map(|path| paths::cut(path, depth)));
+            assert_eq!(names(&[pattern, paths::depth_hint(depth)]), Vec::from_iter(expected));
+        }
     }
 
     for matchers in selectors {
@@ -313,6 +319,50 @@ fn narrow_queries_read_little_however_large_the_node_is() {
     assert!(large[0] < 2 * (128 << 10), "one series reads {} bytes", large[0]);
     assert!(large[1] <= 2 * small[1], "one host reads {} instead of {} bytes", large[1], small[1]);
     assert!(large[2..].iter().all(|bytes| *bytes < 256 << 10), "{large:?}");
+}
+
+#[test]
+fn lookup_of_paths_skips_the_names_below_each_branch() {
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let mut world = world(&vfs);
+    world.options.block_cache_bytes = 64 << 20;
+    let engine = world.open();
+    let mut rows = Rows::default();
+    for number in 0..40_000 {
+        let path = format!("dc{}.host{}.metric{}", number % 4, number / 4 % 5, number / 20);
+        // Only the last name of `dc3` has a late sample.
+        let time = if path == "dc3.host4.metric999" { 2 } else { 1 };
+        rows = rows.floats(&*engine, &Labels::from_pairs([("__name__", &*path)]).unwrap(), &[(time, 1.0)]);
+    }
+    rows.append(&engine);
+
+    let children = |engine: &Engine, pattern: &str, depth: usize, range: TimeRange| {
+        let pattern = Matcher::new("__name__", MatchOp::Matches, pattern).unwrap();
+        let query = lookup(vec![vec![pattern, paths::depth_hint(depth)]], range);
+        engine.label_values("__name__", &query).unwrap().items
+    };
+    let check = |engine: &Engine| {
+        assert_eq!(children(engine, ".+", 1, TimeRange::ALL), ["dc0.", "dc1.", "dc2.", "dc3."]);
+        assert_eq!(children(engine, r"dc2\.host[13]\..*", 2, TimeRange::ALL), ["dc2.host1.", "dc2.host3."]);
+    };
+    let check_late = |engine: &Engine| assert_eq!(children(engine, ".+", 1, TimeRange::new(2, 2)), ["dc3."]);
+    check(&engine);
+    check_late(&engine);
+
+    engine.flush_all().unwrap();
+    write_catalogs(&engine);
+    drop(engine);
+    let bytes_of = |query: &dyn Fn(&Engine)| {
+        let engine = world.open();
+        let before = vfs.bytes_read();
+        query(&engine);
+        vfs.bytes_read() - before
+    };
+    let walked = bytes_of(&check);
+    let listed =
+        bytes_of(&|engine| _ = engine.label_values("__name__", &lookup(Vec::new(), TimeRange::ALL)).unwrap());
+    assert!(walked < listed / 3, "the walks read {walked} bytes, and the list of all names {listed}");
+    check_late(&world.open());
 }
 
 #[test]

@@ -151,8 +151,16 @@ impl Keys<'_> {
     }
 }
 
+/// The step of a scan after an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Entry,
+    /// Skips the entries that share this many leading bytes with the visited text.
+    AfterPrefix(usize),
+}
+
 /// Receives a key without the prefix of the scan, and its payload.
-pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
+pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Next>;
 
 impl Root {
     pub fn get(&self, catalog: &Catalog, key: &[u8]) -> Result<Option<Bytes>> {
@@ -169,7 +177,8 @@ impl Root {
 
     /// Visits, in ascending order, at least the wanted entries.
     pub fn scan(&self, catalog: &Catalog, keys: &Keys<'_>, visit: Visit<'_>) -> Result<()> {
-        Scan { catalog, stream: Stream::new(catalog), keys, visit }.node(&self.node, self.height, None)
+        let mut scan = Scan { catalog, stream: Stream::new(catalog), keys, visit, skipped: Vec::new() };
+        scan.node(&self.node, self.height, None)
     }
 }
 
@@ -178,9 +187,15 @@ struct Scan<'a> {
     stream: Stream<'a>,
     keys: &'a Keys<'a>,
     visit: Visit<'a>,
+    /// The prefix of the keys that the visitor has skipped last, or nothing.
+    skipped: Vec<u8>,
 }
 
 impl Scan<'_> {
+    fn is_skipped(&self, key: &[u8]) -> bool {
+        !self.skipped.is_empty() && key.starts_with(&self.skipped)
+    }
+
     /// Scans a node whose keys are less than `end`.
     fn node(&mut self, node: &[u8], height: u8, end: Option<&[u8]>) -> Result<()> {
         let catalog = self.catalog;
@@ -191,8 +206,11 @@ impl Scan<'_> {
         while !input.0.is_empty() {
             let payload = next_entry(&mut input, &mut key).ok_or_else(malformed)?;
             if height == 0 {
-                if let Some(rest) = key.strip_prefix(self.keys.prefix) {
-                    (self.visit)(rest, payload)?;
+                if !self.is_skipped(&key)
+                    && let Some(rest) = key.strip_prefix(self.keys.prefix)
+                    && let Next::AfterPrefix(len) = (self.visit)(rest, payload)?
+                {
+                    key[..self.keys.prefix.len() + len].clone_into(&mut self.skipped);
                 }
                 continue;
             }
@@ -200,7 +218,8 @@ impl Scan<'_> {
             next_key.clone_from(&key);
             let has_next = next_entry(&mut Input(input.0), &mut next_key).is_some();
             let child_end = if has_next { Some(&next_key[..]) } else { end };
-            if self.keys.may_be_in(&key, child_end) {
+            let is_skipped = self.is_skipped(&key) && child_end.is_some_and(|end| self.is_skipped(end));
+            if !is_skipped && self.keys.may_be_in(&key, child_end) {
                 let child = self.stream.shared(take_range(&mut Input(payload)).ok_or_else(malformed)?)?;
                 self.node(&child, height - 1, child_end)?;
             }

@@ -1,11 +1,11 @@
 //! Searches several blocks at once through their catalog.
 
 use super::pages::Stream;
-use super::postings::View;
+use super::postings::{View, VisitValue};
 use super::presence::Presence;
 use super::rows::{self, Cursor, Location, Row, split};
 use super::{Catalog, Part, Sectors};
-use crate::postings::{resolve, union};
+use crate::postings::{Values, resolve, union};
 use crate::samples::{Located, Shortcut};
 use crate::{Reader, Result, SampleCursor};
 use foldhash::HashMap;
@@ -296,6 +296,26 @@ impl Group {
                         name,
                         visit,
                     )?;
+                }
+            }
+            Ok(())
+        });
+        Ok(searched?.is_some())
+    }
+
+    /// Visits the `values` that the label `name` has in the namespaces that `matchers` select, without reading any series.
+    /// A value may be visited several times. Deletions are ignored.
+    pub fn walk_values(
+        &self,
+        name: &str,
+        values: &Values<'_>,
+        matchers: &[Matcher],
+        visit: VisitValue<'_>,
+    ) -> Result<bool> {
+        let searched = self.search(|catalog| {
+            for part in &catalog.summary.parts {
+                for view in View::all_of(catalog, part, matchers)? {
+                    view.walk_values(name, values, visit)?;
                 }
             }
             Ok(())

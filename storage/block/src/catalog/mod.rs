@@ -28,6 +28,7 @@ mod sectors;
 mod tests;
 
 pub use build::{Build, Source};
+pub use dictionary::Next;
 pub use group::{Group, Matches, Place};
 pub use presence::Presence;
 pub(crate) use sectors::{SECTOR, Sectors};

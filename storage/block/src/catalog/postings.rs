@@ -12,7 +12,7 @@
 //!
 //! Each namespace has its own keys, so that its queries do not pay for the others.
 
-use super::dictionary::{Keys, Level, Root};
+use super::dictionary::{Keys, Level, Next, Root};
 use super::pages::{PAGE, Stream, Writer, take_offset};
 use super::presence::Presence;
 use super::rows::{Cursor, Row, split};
@@ -257,6 +257,9 @@ fn each_range(list: &[u8], row_count: u32, mut each: impl FnMut(Range<u32>) -> b
     Some(())
 }
 
+/// Receives a value of a label, and the times at which its series have samples.
+pub(super) type VisitValue<'a> = &'a mut dyn FnMut(&str, Presence) -> Result<Next>;
+
 /// A key, and its entry if it has one.
 type Lookup = (Vec<u8>, Option<Entry<Bytes>>);
 
@@ -283,7 +286,7 @@ impl<'a> View<'a> {
             part.root.scan(catalog, &Keys { prefix: &[NAMESPACE], values: None }, &mut |key, _| {
                 let name = key.strip_suffix(&[SEPARATOR]).and_then(|name| str::from_utf8(name).ok());
                 views.push(view(name.ok_or_else(|| catalog.malformed("a namespace"))?.to_owned().into()));
-                Ok(())
+                Ok(Next::Entry)
             })?;
         }
         views.retain(|view| matchers.clone().all(|matcher| matcher.matches(&view.namespace)));
@@ -366,8 +369,28 @@ impl<'a> View<'a> {
         let prefix = self.key(name.or(Some("")), name.map(|_| ""));
         self.part.root.scan(self.catalog, &Keys { prefix: &prefix, values: None }, &mut |text, payload| {
             visit(self.catalog.text(text)?, self.decode(payload)?.presence);
-            Ok(())
+            Ok(Next::Entry)
         })
+    }
+
+    /// Visits the entries of the label `name` whose value is in `values`, in ascending order.
+    fn scan_values(
+        &self,
+        name: &str,
+        values: &Values<'_>,
+        mut visit: impl FnMut(&str, Entry<&[u8]>) -> Result<Next>,
+    ) -> Result<()> {
+        let prefix = self.key(Some(name), Some(""));
+        let keys = Keys { prefix: &prefix, values: Some(values) };
+        self.part.root.scan(self.catalog, &keys, &mut |value, payload| {
+            let value = self.catalog.text(value)?;
+            if values.contains(value) { visit(value, self.decode(payload)?) } else { Ok(Next::Entry) }
+        })
+    }
+
+    /// Like [`View::visit_texts`], for those values of the label `name` that are in `values`.
+    pub fn walk_values(&self, name: &str, values: &Values<'_>, visit: VisitValue<'_>) -> Result<()> {
+        self.scan_values(name, values, |value, entry| visit(value, entry.presence))
     }
 }
 
@@ -391,14 +414,10 @@ impl Index for View<'_> {
     }
 
     fn matching(&self, name: &str, values: &Values<'_>) -> Result<Vec<Cow<'_, [u32]>>> {
-        let prefix = self.key(Some(name), Some(""));
-        let keys = Keys { prefix: &prefix, values: Some(values) };
         let mut lists = Vec::new();
-        self.part.root.scan(self.catalog, &keys, &mut |value, payload| {
-            if values.contains(self.catalog.text(value)?) {
-                lists.push(Cow::Owned(self.rows(Some(self.decode(payload)?))?));
-            }
-            Ok(())
+        self.scan_values(name, values, |_, entry| {
+            lists.push(Cow::Owned(self.rows(Some(entry))?));
+            Ok(Next::Entry)
         })?;
         Ok(lists)
     }

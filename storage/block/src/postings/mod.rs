@@ -6,7 +6,7 @@
 
 mod values;
 
-pub use values::Values;
+pub use values::{Values, Verdict};
 
 use crate::Result;
 use go_regex::Anchored;

@@ -12,6 +12,13 @@ pub struct Values<'a> {
     negated: bool,
 }
 
+/// The result of [`Values::test`].
+pub struct Verdict {
+    pub is_member: bool,
+    /// If known, a bound up to which the set has no further value: none sorts before it, and none begins with it.
+    pub excluded_through: Option<Vec<u8>>,
+}
+
 impl<'a> Values<'a> {
     /// Creates the set of values that match `regex`, or its complement if `negated`.
     pub fn new(regex: &'a Anchored, negated: bool) -> Values<'a> {
@@ -21,6 +28,24 @@ impl<'a> Values<'a> {
     #[inline]
     pub fn contains(&self, value: &str) -> bool {
         self.regex.is_match(value) != self.negated
+    }
+
+    /// Like [`Values::contains`], for a search of sorted values.
+    pub fn test(&self, value: &str) -> Verdict {
+        let Some(walk) = self.automaton(&[]).filter(|_| self.regex.words().is_none()) else {
+            return Verdict { is_member: self.contains(value), excluded_through: None };
+        };
+
+        let mut state = walk.start();
+        for (at, byte) in value.bytes().enumerate() {
+            let is_excluded = |byte: &u8| !walk.can_match(&walk.accept(&state, *byte));
+            if let Some(last) = (byte..=u8::MAX).take_while(is_excluded).last() {
+                let bound = [&value.as_bytes()[..at], &[last]].concat();
+                return Verdict { is_member: false, excluded_through: Some(bound) };
+            }
+            state = walk.accept(&state, byte);
+        }
+        Verdict { is_member: walk.is_match(&state), excluded_through: None }
     }
 
     /// Returns the sorted values if the expression is a list of literals and is not negated.
@@ -136,6 +161,32 @@ impl Automaton for Walk<'_, '_> {
                 WalkState::Words { from: from + before, to: from + before + len, read: read + 1 }
             }
             _ => WalkState::Dead,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn verdict_excludes_no_later_member(
+            regex in r"(a|c|é|\\\.|\[\^\.\]\*|\.\*|\(b\|ca\)|\[b-c\]\?){0,4}",
+            is_negated: bool,
+            texts in prop::collection::btree_set("[abcé.]{0,4}", 0..40),
+        ) {
+            let regex = Anchored::new(&regex).unwrap();
+            let values = Values::new(&regex, is_negated);
+            for text in &texts {
+                let Verdict { is_member, excluded_through } = values.test(text);
+                prop_assert_eq!(is_member, values.contains(text));
+
+                let Some(bound) = excluded_through else { continue };
+                let is_covered = |later: &&String| later.as_bytes() < &bound[..] || later.as_bytes().starts_with(&bound);
+                prop_assert!(!texts.range(text.clone()..).filter(is_covered).any(|later| values.contains(later)));
+            }
         }
     }
 }

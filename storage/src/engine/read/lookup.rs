@@ -10,6 +10,7 @@
 //! ```
 //!
 //! Each call marks the texts that the current heads and blocks have in its time range, and returns those.
+//! A lookup of [paths] walks the sorted names of heads and catalogs instead, and skips the names below a marked text.
 //!
 //! Invariants:
 //! * Only immutable facts are cached: block contents, and a head's label numbers. Whether a head series has samples in
@@ -18,14 +19,15 @@
 
 use super::lru::{self, Cached};
 use super::selection::Search;
-use crate::block::catalog::{Catalog, Group, Presence};
+use crate::block::catalog::{Catalog, Group, Next, Presence};
 use crate::engine::Engine;
 use crate::head::Head;
-use crate::postings::{self, union};
+use crate::postings::{self, Values, union};
 use crate::shard::{Pace, SLOTS_PER_LOCK, State, fold_head, in_steps};
 use crate::{Result, block};
 use foldhash::HashMap;
 use hashbrown::HashTable;
+use model::labels::METRIC_NAME;
 use model::{Error, LabelQuery, Labels, Limited, MatchOp, Matcher, SeriesId, TimeRange, namespace, paths};
 use parking_lot::MutexGuard;
 use std::borrow::Cow;
@@ -35,15 +37,12 @@ use std::sync::{Arc, Weak};
 /// Maximum number of series for which reading their labels is cheaper than reading every posting list.
 const FEW: usize = 64;
 
-/// The text of the values of a head that a lookup of paths cannot return. No label has it.
-const REFUSED: &str = "";
-
 /// A label query without its time range.
 struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
-    /// The depth at which values are [cut](paths::cut).
+    /// The depth at which metric names are [cut](paths::cut).
     depth: Option<usize>,
 }
 
@@ -54,7 +53,11 @@ impl LookupKey {
         for matchers in &mut selectors {
             matchers.retain(|matcher| paths::hinted_depth(matcher).is_none());
         }
-        LookupKey { name: name.map(str::to_owned), selectors, depth: depth.filter(|_| name.is_some()) }
+        LookupKey {
+            name: name.map(str::to_owned),
+            selectors,
+            depth: depth.filter(|_| name == Some(METRIC_NAME)),
+        }
     }
 
     /// Returns the text that stands for a name or value in the result.
@@ -62,23 +65,17 @@ impl LookupKey {
         self.depth.map_or(whole, |depth| paths::cut(whole, depth))
     }
 
-    /// Returns whether a series with this value may match, whatever its other labels are.
-    fn admits(&self, value: &str) -> bool {
-        let accepts = |matcher: &Matcher| Some(&matcher.name) != self.name.as_ref() || matcher.matches(value);
-        self.selectors().any(|matchers| matchers.iter().all(accepts))
+    /// Returns whether `text` stands for all metric names that begin with it.
+    fn is_branch(&self, text: &str) -> bool {
+        self.depth.is_some_and(|depth| paths::is_branch(text, depth))
     }
 
-    /// Returns whether a series of a head matches.
-    fn matches_slot(&self, head: &Head, slot: u32) -> bool {
-        let value = |name: &str| {
-            let mut labels = head.index.labels_in(slot).map(|label| head.index.pair(label));
-            labels.find_map(|(label, value)| (label == name).then_some(value)).unwrap_or_default()
-        };
-        self.selectors().any(|matchers| {
-            let names_namespace = matchers.iter().any(|matcher| matcher.name == namespace::LABEL);
-            (names_namespace || value(namespace::LABEL).is_empty())
-                && matchers.iter().all(|matcher| matcher.matches(value(&matcher.name)))
-        })
+    /// Returns the only selector and the names that it admits, if this is a lookup of paths by a regular expression.
+    fn pattern(&self) -> Option<(&[Matcher], Values<'_>)> {
+        let [matchers] = &self.selectors[..] else { return None };
+        let is_pattern = |matcher: &&Matcher| matcher.name == METRIC_NAME && matcher.op == MatchOp::Matches;
+        let regex = matchers.iter().find(is_pattern)?.regex()?;
+        self.depth.map(|_| (&matchers[..], Values::new(regex, false)))
     }
 
     /// Returns the selectors. Having none means the same as having one without matchers.
@@ -90,8 +87,10 @@ impl LookupKey {
     /// fails.
     fn has_text(&self, text: &str, group: &Group, range: TimeRange) -> Result<Option<bool>> {
         let has_label = match &self.name {
-            Some(name) if self.text(&format!("{text}_")) == text => {
-                let Ok(below) = Matcher::with_prefix(name, text) else { return Ok(None) };
+            Some(name) if self.is_branch(text) => {
+                let Ok(below) = Matcher::with_prefix(name, text, &Default::default()) else {
+                    return Ok(None);
+                };
                 below
             }
             Some(name) => Matcher::equal(name, text),
@@ -100,7 +99,7 @@ impl LookupKey {
         let mut is_found = false;
         for matchers in self.selectors() {
             let mut matchers = matchers.to_vec();
-            if matchers.iter().all(|matcher| matcher.name != namespace::LABEL) {
+            if !namespace::is_named_in(&matchers) {
                 matchers.push(namespace::matcher(namespace::DEFAULT));
             }
             matchers.push(has_label.clone());
@@ -167,6 +166,23 @@ fn has_samples(
     for position in 0..state.head.index.slots(label).len() {
         pace.visit(state)?;
         if state.head.overlaps(state.head.index.slots(label)[position], range) {
+            return Some(true);
+        }
+    }
+    Some(false)
+}
+
+/// Like [`has_samples`], for the series that `matchers` select.
+fn has_matching_samples(
+    state: &mut MutexGuard<'_, State>,
+    pace: &mut Pace,
+    (label, matchers): (u32, &[Matcher]),
+    range: TimeRange,
+) -> Option<bool> {
+    for position in 0..state.head.index.slots(label).len() {
+        pace.visit(state)?;
+        let slot = state.head.index.slots(label)[position];
+        if state.head.overlaps(slot, range) && namespace::selects(matchers, &state.head.labels(slot)) {
             return Some(true);
         }
     }
@@ -240,36 +256,6 @@ struct HeadTexts {
 }
 
 impl HeadTexts {
-    /// Like [`HeadTexts::mark`], for cut values. Visits the series of a text only until one matches.
-    fn mark_paths(
-        &self,
-        key: &LookupKey,
-        state: &mut MutexGuard<'_, State>,
-        range: TimeRange,
-        marks: &mut [bool],
-        refused: u32,
-    ) -> Option<()> {
-        let name = key.name.as_deref().unwrap_or_default();
-        let mut pace = Pace::default();
-        for (at, &text) in self.texts.iter().enumerate().filter(|(_, text)| **text != refused) {
-            let mark = &mut marks[text as usize];
-            if *mark {
-                continue;
-            }
-
-            let label = state.head.index.labels_of(name)[at];
-            for position in 0..state.head.index.slots(label).len() {
-                pace.visit(state)?;
-                let slot = state.head.index.slots(label)[position];
-                if state.head.overlaps(slot, range) && key.matches_slot(&state.head, slot) {
-                    *mark = true;
-                    break;
-                }
-            }
-        }
-        Some(())
-    }
-
     /// Flags the texts that `series`, or all series, have in `range`. Returns `None` if the head was rebuilt meanwhile.
     fn mark(
         &self,
@@ -356,11 +342,13 @@ impl CachedTexts {
         range: TimeRange,
         marks: &mut Vec<bool>,
     ) -> Result<()> {
-        let is_whole = key.depth.is_none();
-        if is_whole
-            && state.head.may_overlap(range)
-            && self.mark_few_in_head(key, &state.head, range, marks)?
-        {
+        if let Some((matchers, names)) = key.pattern() {
+            while state.head.may_overlap(range)
+                && self.walk_head(key, (matchers, &names), state, range, marks).is_none()
+            {}
+            return Ok(());
+        }
+        if state.head.may_overlap(range) && self.mark_few_in_head(key, &state.head, range, marks)? {
             return Ok(());
         }
 
@@ -368,15 +356,8 @@ impl CachedTexts {
             if self.number_head_texts(key, shard, state).is_none() {
                 continue;
             }
-            let refused = (!is_whole).then(|| self.texts.number(REFUSED));
             let head_texts = &self.heads[usize::from(shard.0)];
             marks.resize(self.texts.ends.len(), false);
-            if let Some(refused) = refused {
-                match head_texts.mark_paths(key, state, range, marks, refused) {
-                    Some(()) => break,
-                    None => continue,
-                }
-            }
             if head_texts.texts.iter().all(|&text| marks[text as usize]) {
                 break;
             }
@@ -387,6 +368,72 @@ impl CachedTexts {
             }
         }
         Ok(())
+    }
+
+    /// Interns `text`, and returns its position in `marks`.
+    fn mark_of(&mut self, text: &str, marks: &mut Vec<bool>) -> usize {
+        let known = self.texts.ends.len();
+        let number = self.texts.number(text) as usize;
+        self.has_grown |= number == known;
+        marks.resize(self.texts.ends.len(), false);
+        number
+    }
+
+    /// Flags the paths of a head that match a [pattern](LookupKey::pattern). Returns `None` if it was rebuilt meanwhile.
+    fn walk_head(
+        &mut self,
+        key: &LookupKey,
+        (matchers, names): (&[Matcher], &Values<'_>),
+        state: &mut MutexGuard<'_, State>,
+        range: TimeRange,
+        marks: &mut Vec<bool>,
+    ) -> Option<()> {
+        let mut pace = Pace::default();
+        let mut position = 0;
+        while let Some(label) = state.head.index.metric_name_at(position) {
+            let name = state.head.index.value(label);
+            let verdict = names.test(name);
+            position = if verdict.is_member {
+                let at = self.mark_of(key.text(name), marks);
+                marks[at] = marks[at] || has_matching_samples(state, &mut pace, (label, matchers), range)?;
+                let text = self.texts.get(at as u32);
+                let is_done = marks[at] && key.is_branch(text);
+                state.head.index.next_metric_name(position, is_done.then_some(text.as_bytes()))
+            } else {
+                state.head.index.next_metric_name(position, verdict.excluded_through.as_deref())
+            };
+            pace.visit(state)?;
+        }
+        Some(())
+    }
+
+    /// Like [`CachedTexts::walk_head`], for a selector without other labels. Returns `false` if the catalog fails.
+    fn walk_catalog(
+        &mut self,
+        key: &LookupKey,
+        (matchers, names): (&[Matcher], &Values<'_>),
+        group: &Group,
+        range: TimeRange,
+        marks: &mut Vec<bool>,
+    ) -> Result<bool> {
+        let mut has_failed = false;
+        let is_walked = group.walk_values(METRIC_NAME, names, matchers, &mut |name, presence| {
+            let text = key.text(name);
+            let at = self.mark_of(text, marks);
+            if !marks[at] {
+                let is_admitted = matchers.iter().all(|one| one.name != METRIC_NAME || one.matches(name));
+                let overlaps = match presence.overlaps(range) {
+                    _ if !is_admitted => return Ok(Next::Entry),
+                    Some(false) => return Ok(Next::Entry),
+                    Some(true) => Some(true),
+                    None => key.has_text(text, group, range)?,
+                };
+                has_failed |= overlaps.is_none();
+                marks[at] = overlaps == Some(true);
+            }
+            Ok(if key.is_branch(text) { Next::AfterPrefix(text.len()) } else { Next::Entry })
+        })?;
+        Ok(is_walked && !has_failed)
     }
 
     /// Flags the texts of the matching series one by one, if these are few. Returns whether they are.
@@ -406,11 +453,9 @@ impl CachedTexts {
             return Ok(false);
         };
 
-        let known = self.texts.ends.len();
         let mut mark = |text: &str| {
-            let number = self.texts.number(text) as usize;
-            marks.resize(marks.len().max(number + 1), false);
-            marks[number] = true;
+            let at = self.mark_of(key.text(text), marks);
+            marks[at] = true;
         };
         series.retain(|&slot| head.overlaps(slot, range));
         match &key.name {
@@ -425,7 +470,6 @@ impl CachedTexts {
                 .flat_map(|&slot| head.index.labels_in(slot))
                 .for_each(|label| mark(head.index.pair(label).0)),
         }
-        self.has_grown |= self.texts.ends.len() > known;
         Ok(true)
     }
 
@@ -451,8 +495,7 @@ impl CachedTexts {
             let values = key.name.as_deref().map(|name| index.labels_of(name));
             for at in positions.map(|at| at as usize) {
                 let text = values.map_or_else(|| index.name(at).0, |labels| index.value(labels[at]));
-                let is_refused = key.depth.is_some() && !key.admits(text);
-                known.texts.push(self.texts.number(if is_refused { REFUSED } else { key.text(text) }));
+                known.texts.push(self.texts.number(key.text(text)));
             }
             self.has_grown = true;
         })
@@ -468,6 +511,12 @@ impl CachedTexts {
         marks: &mut Vec<bool>,
     ) -> Result<bool> {
         let Some(catalog) = group.listing_catalog() else { return Ok(false) };
+        if let Some((matchers, names)) = key.pattern()
+            && matchers.iter().all(|matcher| [METRIC_NAME, namespace::LABEL].contains(&&*matcher.name))
+        {
+            return self.walk_catalog(key, (matchers, &names), group, range, marks);
+        }
+
         if !self.catalogs.contains_key(&catalog.number()) {
             let mut texts = Vec::new();
             for matchers in key.selectors() {
