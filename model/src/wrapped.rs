@@ -35,6 +35,11 @@ pub trait SeriesAdapter: Send + Sync {
     ) -> Result<(), Error> {
         set.read_summaries(index, resolution, range, into)
     }
+
+    /// See [`SeriesSet::warnings`]. The result must include the warnings of `set`.
+    fn warnings<'a>(&'a self, set: &'a dyn SeriesSet) -> &'a [Warning] {
+        set.warnings()
+    }
 }
 
 /// Changes nothing.
@@ -98,6 +103,6 @@ impl<A: SeriesAdapter> SeriesSet for WrappedSet<A> {
     }
 
     fn warnings(&self) -> &[Warning] {
-        self.set.warnings()
+        self.adapter.warnings(&*self.set)
     }
 }

@@ -3,12 +3,11 @@
 //! A set has its warnings before it is read. So the first failure fails the attempt, and the sets of the next attempt have
 //! the warning and skip what fails.
 
-use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::time::gaps;
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Shard, Source, TimeRange, Warning,
+    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesAdapter,
+    SeriesSet, Shard, Source, TimeRange, Warning, WrappedSet,
 };
 use parking_lot::RwLock;
 use std::sync::{Arc, OnceLock};
@@ -20,8 +19,8 @@ pub(super) struct Partial {
     pub failure: Arc<OnceLock<Warning>>,
 }
 
-struct Set {
-    set: Box<dyn SeriesSet>,
+/// Records the first failure of a cold read, and skips later ones.
+struct Skipping {
     shards: u32,
     failure: Arc<OnceLock<Warning>>,
     /// `None` unless `failure` was known at the selection.
@@ -34,26 +33,28 @@ impl Partial {
     fn wrap(&self, set: Box<dyn SeriesSet>) -> Box<dyn SeriesSet> {
         let warnings =
             self.failure.get().map(|failure| [set.warnings(), std::slice::from_ref(failure)].concat());
-        Box::new(Set {
-            set,
-            shards: self.shards,
-            failure: self.failure.clone(),
-            warnings,
-            skipped: RwLock::default(),
-        })
+        let failure = self.failure.clone();
+        let skipping = Skipping { shards: self.shards, failure, warnings, skipped: RwLock::default() };
+        Box::new(WrappedSet::new(set, skipping))
     }
 }
 
-impl Set {
+impl Skipping {
     /// Reads the parts of `range` that have not failed so far.
-    fn read_rest(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        let own = self.id(index).shard(self.shards);
+    fn read_rest(
+        &self,
+        set: &dyn SeriesSet,
+        index: usize,
+        range: TimeRange,
+        into: &mut Samples,
+    ) -> Result<(), Error> {
+        let own = set.id(index).shard(self.shards);
         let skipped = self.skipped.read().clone();
         let skipped = skipped.into_iter().filter(|(shard, _)| shard.is_none_or(|shard| shard == own));
 
         let mut parts = Vec::new();
         for rest in gaps(skipped.map(|(_, range)| range)).into_iter().filter(|rest| rest.overlaps(&range)) {
-            self.set.read(index, rest.intersection(range), parts.push_mut(Samples::default()))?;
+            set.read(index, rest.intersection(range), parts.push_mut(Samples::default()))?;
         }
         into.clear();
         model::merge::merge(&Vec::from_iter(&parts), into);
@@ -61,22 +62,16 @@ impl Set {
     }
 }
 
-impl SeriesSet for Set {
-    fn len(&self) -> usize {
-        self.set.len()
-    }
-
-    fn id(&self, index: usize) -> SeriesId {
-        self.set.id(index)
-    }
-
-    fn labels(&self, index: usize) -> Labels {
-        self.set.labels(index)
-    }
-
-    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
+impl SeriesAdapter for Skipping {
+    fn read(
+        &self,
+        set: &dyn SeriesSet,
+        index: usize,
+        range: TimeRange,
+        into: &mut Samples,
+    ) -> Result<(), Error> {
         if self.warnings.is_none() {
-            let result = self.set.read(index, range, into);
+            let result = set.read(index, range, into);
             if let Err(error @ Error::Cold { .. }) = &result {
                 self.failure.get_or_init(|| Warning::missing(format!("cold samples are left out: {error}")));
             }
@@ -84,29 +79,15 @@ impl SeriesSet for Set {
         }
 
         loop {
-            match self.read_rest(index, range, into) {
+            match self.read_rest(set, index, range, into) {
                 Err(Error::Cold { shard, range, .. }) => self.skipped.write().push((shard, range)),
                 result => return result,
             }
         }
     }
 
-    fn tiers(&self, index: usize) -> Option<&Tiers> {
-        self.set.tiers(index)
-    }
-
-    fn read_summaries(
-        &self,
-        index: usize,
-        resolution: Resolution,
-        range: TimeRange,
-        into: &mut Vec<Summary>,
-    ) -> Result<(), Error> {
-        self.set.read_summaries(index, resolution, range, into)
-    }
-
-    fn warnings(&self) -> &[Warning] {
-        self.warnings.as_deref().unwrap_or(self.set.warnings())
+    fn warnings<'a>(&'a self, set: &'a dyn SeriesSet) -> &'a [Warning] {
+        self.warnings.as_deref().unwrap_or(set.warnings())
     }
 }
 
