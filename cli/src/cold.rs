@@ -1,8 +1,9 @@
 //! `sarsen cold …`: sets up the cold tier, and shows its state.
 
 use crate::args::Remote;
+use crate::consent::Consent;
 use crate::http;
-use crate::loss::{confirm, second};
+use crate::loss::second;
 use crate::output::{Output, print_json, read};
 use crate::table::{self, bytes, counted};
 use anyhow::bail;
@@ -10,6 +11,7 @@ use common::terminal::escaped;
 use serde_json::{Value, json};
 
 const PATH: &str = "/api/v1/admin/cold";
+const ADVICE: &str = "run the command again with --yes";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -31,27 +33,7 @@ pub enum Command {
     Discard(Consent),
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Consent {
-    /// Show what would happen, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask
-    #[arg(long, conflicts_with = "dry_run")]
-    yes: bool,
-    #[command(flatten)]
-    remote: Remote,
-}
-
 impl Consent {
-    /// Returns whether to go on after the preview. Fails if the user does not agree.
-    fn is_given(&self, warning: &str) -> anyhow::Result<bool> {
-        if !self.dry_run && !self.yes && (self.remote.output == Output::Json || !confirm(warning)?) {
-            bail!("nothing was changed; run the command again with --yes");
-        }
-        Ok(!self.dry_run)
-    }
-
     fn post(&self, action: &str, body: Value) -> anyhow::Result<Value> {
         http::send("POST", &self.remote.url, &format!("{PATH}/{action}"), &[], Some(&body))
     }
@@ -71,7 +53,7 @@ impl Consent {
             Output::Json => {}
         }
 
-        if self.is_given(warning)? {
+        if self.is_given(warning, ADVICE)? {
             let changed = self.post(action, body(false))?;
             match self.remote.output {
                 Output::Table => println!("\n{done}; `sarsen cold status` shows the progress"),
@@ -186,7 +168,8 @@ fn discard(consent: &Consent) -> anyhow::Result<()> {
     }
 
     if !faults.is_empty()
-        && consent.is_given("The samples of these shards and times are lost. Restore what you can first")?
+        && consent
+            .is_given("The samples of these shards and times are lost. Restore what you can first", ADVICE)?
     {
         let discarded: Vec<api::ColdFault> =
             read(&consent.post("discard", json!(api::DiscardCold { revision: Some(revision) }))?)?;

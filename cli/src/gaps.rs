@@ -1,11 +1,10 @@
 //! `sarsen cluster accept-gaps`: shows where samples may be lost, asks, and gives them up.
 
-use crate::args::Remote;
-use crate::loss::{confirm, second};
+use crate::consent::Consent;
+use crate::loss::second;
 use crate::node_names::fetch_names;
 use crate::output::{Output, print_json, read};
 use crate::{http, table};
-use anyhow::bail;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -15,17 +14,12 @@ pub struct AcceptGaps {
     /// Accept only what was recorded up to this id [default: all]
     #[arg(long, value_name = "ID")]
     through: Option<u64>,
-    /// List the gaps, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask
-    #[arg(long, conflicts_with = "dry_run")]
-    yes: bool,
     #[command(flatten)]
-    remote: Remote,
+    consent: Consent,
 }
 
-pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow::Result<()> {
+pub fn run(AcceptGaps { through, consent }: &AcceptGaps) -> anyhow::Result<()> {
+    let remote = &consent.remote;
     let send = |through: Option<u64>, dry_run: bool| -> anyhow::Result<Value> {
         let body = json!(api::AcceptGaps { through, dry_run });
         http::send("POST", &remote.url, "/api/v1/admin/cluster/accept-gaps", &[], Some(&body))
@@ -44,14 +38,16 @@ pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow:
         },
         Output::Table => io::stdout().write_all(describe(&gaps, &fetch_names(remote)?).as_bytes())?,
     }
-    let Some(through) = gaps.iter().map(|gap| gap.id).max().filter(|_| !dry_run) else { return Ok(()) };
+
+    let Some(through) = gaps.iter().map(|gap| gap.id).max() else { return Ok(()) };
     let warning =
         "The damaged files are deleted, and queries get no more warnings. Restore what you can first";
-    if !yes && (remote.output == Output::Json || !confirm(warning)?) {
-        bail!(
-            "nothing was changed; to give these samples up, run `sarsen cluster accept-gaps --through {through} --yes`"
-        );
+    let advice =
+        format!("to give these samples up, run `sarsen cluster accept-gaps --through {through} --yes`");
+    if !consent.is_given(warning, &advice)? {
+        return Ok(());
     }
+
     send(Some(through), false)?;
     if remote.output == Output::Table {
         println!("\nthe gaps are accepted");

@@ -7,6 +7,7 @@ mod bench;
 mod check;
 mod cluster;
 mod cold;
+mod consent;
 mod csv;
 mod deletion;
 mod demo;

@@ -1,6 +1,7 @@
 //! `sarsen cluster accept-loss`: shows what may be missing, asks, and continues without the lost nodes.
 
 use crate::args::Remote;
+use crate::consent::confirm;
 use crate::node_names::fetch_names;
 use crate::output::{Output, print_json, read};
 use crate::{backup, http, table};
@@ -9,7 +10,7 @@ use common::terminal::shell_word;
 use common::time::print_rfc3339;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
 #[derive(Debug, clap::Args)]
 pub struct AcceptLoss {
@@ -96,16 +97,6 @@ fn restore_command(request: &api::RestoreBackup) -> String {
     let arguments =
         arguments.iter().filter_map(|(flag, value)| Some(format!("{flag}{} ", shell_word(value.as_ref()?))));
     format!("sarsen backup restore {}--keep-deleted --yes", arguments.collect::<String>())
-}
-
-/// Asks for confirmation. Returns `false` without a terminal.
-pub fn confirm(warning: &str) -> io::Result<bool> {
-    let mut answer = String::new();
-    if io::stdin().is_terminal() {
-        eprint!("\n{warning}, and type `yes`: ");
-        io::stdin().read_line(&mut answer)?;
-    }
-    Ok(answer.trim() == "yes")
 }
 
 fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
