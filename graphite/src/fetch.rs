@@ -211,14 +211,22 @@ impl Fetch<'_> {
 
         tiers.read((self.set, index), self.times, resolutions, |summaries| {
             for one in summaries.iter().filter(|one| one.count > 0 && one.histograms.is_none()) {
+                // An interval includes its end, but a slot its start. So the last sample may belong to the next slot.
+                let last = one.floats.last;
+                let is_split =
+                    position(slots, one.last.time) != position(slots, one.first.time) && last.is_finite();
                 let value = match reducer {
                     Reducer::Min => one.min,
                     Reducer::Max => one.max,
                     Reducer::First => one.floats.first,
-                    Reducer::Last => one.floats.last,
+                    Reducer::Last => last,
+                    _ if is_split => one.floats.sum - last,
                     _ => one.floats.sum,
                 };
-                add(one.first.time, value, one.count);
+                add(one.first.time, value, one.count - u32::from(is_split));
+                if is_split {
+                    add(one.last.time, last, 1);
+                }
             }
             self.context.evaluator.check()
         })?;

@@ -46,7 +46,11 @@ pub fn check_target(text: &str) -> Result<()> {
 pub(crate) fn parse(text: &str) -> Result<Expr<'_>> {
     let mut parser = Parser { text, rest: text };
     let expr = parser.expression(0)?;
-    if parser.rest.trim_start().is_empty() { Ok(expr) } else { parser.expected("the end of the target") }
+    if parser.rest.trim_start().is_empty() {
+        Ok(expr)
+    } else {
+        parser.expected("the end of the target (in a path, put `\\` before punctuation and spaces)")
+    }
 }
 
 fn check_depth(depth: usize) -> Result<()> {

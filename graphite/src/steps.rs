@@ -49,6 +49,13 @@ impl Steps {
                 return Err(wrong());
             }
 
+            // Carbon's `storage-schemas.conf` has regular expressions, which would silently match no path.
+            if text.starts_with('^') || text.trim_end().ends_with('$') || text.contains(r"\.") {
+                return Err(format!(
+                    "`{text:.100}` is a regular expression; write a path, such as `stats.**`"
+                ));
+            }
+
             let pattern = Pattern::parse(text.trim()).map_err(|error| error.to_string())?;
             let regex = Anchored::new(&pattern.regex).map_err(|error| error.to_string())?;
             Ok(Rule { text: text.trim().to_owned(), regex: Arc::new(regex), step: parse_step(step.trim())? })
@@ -150,6 +157,9 @@ mod tests {
         for wrong in ["stats.**", ":10s", "a:0s", "a:10ms", "a:10s,b:1m", "a:10s b:1m", "{a:10s", "a:10s:1d:"]
         {
             assert!(Steps::parse(wrong).is_err(), "{wrong}");
+        }
+        for of_carbon in ["^stats:1m", r"stats\..*:1m", "count$:1m"] {
+            assert!(Steps::parse(of_carbon).unwrap_err().contains("regular expression"), "{of_carbon}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Times `find` among a million paths, and a sum of 1,000 series, beside VictoriaMetrics.
+//! Times `find` among a million paths, and sums of 10 and 1,000 series, beside VictoriaMetrics.
 //!
 //! `cargo build --release && cargo bench -p tests --bench graphite`, with `victoria-metrics` 1.90 or later on the `PATH`.
 
@@ -12,7 +12,7 @@ use tests::wire::{Series, v1};
 
 const PATHS: u64 = 1_000_000;
 const ROUNDS: u32 = 5;
-const SUMS_PER_ROUND: u32 = 10;
+const SUMS_PER_ROUND: u32 = 20;
 /// Length and step of the summed series, in seconds.
 const SUMMED: i64 = 6 * 3600;
 const STEP: usize = 10;
@@ -48,8 +48,16 @@ fn median_ms(mut times: Vec<Duration>) -> String {
     format!("{:.1}", times[times.len() / 2].as_secs_f64() * 1e3)
 }
 
-fn measure(systems: [(&Client, &Process); 2], end: i64) {
+type Systems<'a> = [(&'a Client, &'a Process); 2];
+
+fn measure(systems: Systems<'_>, end: i64) {
     println!("| ms | Sarsen | VictoriaMetrics |\n|---|--:|--:|");
+    measure_find(systems);
+    measure_sum(systems, "sumSeries(dc0.host0.service3.metric1[0-9])", end);
+    measure_sum(systems, "sumSeries(dc0.host0.*.*)", end);
+}
+
+fn measure_find(systems: Systems<'_>) {
     for (pattern, count) in [("*", 10), ("dcN.*", 100), ("dcN.host7.*", 10), ("dcN.host7.service3.*", 100)] {
         let mut times: [[Vec<Duration>; 2]; 2] = Default::default();
         for round in 0..if pattern == "*" { 1 } else { ROUNDS } {
@@ -66,9 +74,10 @@ fn measure(systems: [(&Client, &Process); 2], end: i64) {
             println!("| find `{pattern}`, {turn} | {} |", times.map(median_ms).join(" | "));
         }
     }
+}
 
+fn measure_sum(systems: Systems<'_>, target: &str, end: i64) {
     let [from, until] = [end - SUMMED, end].map(|time| time.to_string());
-    let target = "sumSeries(dc0.host0.*.*)";
     let fields = [
         ("target", target),
         ("from", &from),
@@ -118,6 +127,10 @@ fn main() {
     println!("With Sarsen's series in memory:");
     measure(systems, end);
     sarsen.client.data("/api/v1/admin/tsdb/snapshot", &[]).expect("a flush");
+    until("the catalogs", 10 * BOUND, || {
+        let metrics = sarsen.client.get("/metrics")?.body;
+        metrics.contains("\nsarsen_storage_uncataloged_blocks 0").then_some(()).ok_or(String::new())
+    });
     println!("With Sarsen's series in blocks:");
     measure(systems, end);
 }

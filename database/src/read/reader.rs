@@ -222,7 +222,7 @@ impl Reader {
         let hidden_labels = Vec::from_iter(scoped.chain(tenant));
         let pace = || self.pacer.0.iter().for_each(|pace| pace(self.account()));
 
-        self.within_limits(|points_max| {
+        let (result, warnings, samples_read) = self.within_limits(|points_max| {
             let options = graphite::Options {
                 steps: self.namespaces.iter().map(|one| &one.config.graphite_steps).collect(),
                 hidden_labels: hidden_labels.clone(),
@@ -230,10 +230,10 @@ impl Reader {
                 series_max: self.settings.query.series_max,
             };
             let evaluator = graphite::Evaluator::new(&self.source, self.account(), &options, &pace);
-            let result = request(&evaluator)?;
-            self.count_query(evaluator.samples_read());
-            Ok((result, evaluator.warnings()))
-        })
+            Ok((request(&evaluator)?, evaluator.warnings(), evaluator.samples_read()))
+        })?;
+        self.count_query(samples_read);
+        Ok((result, warnings))
     }
 
     /// Runs `attempt` with the maximum number of samples in memory, and again if the data has changed under it.

@@ -169,12 +169,13 @@ pub fn find(context: &Context, params: &Params) -> Result<Text, ApiError> {
 pub fn expand(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let range = lookup_range(context, params)?;
     let has_branches = !params.flag("leavesOnly")?;
-    let mut paths = Vec::new();
-    for query in queries(context, params)? {
-        let nodes = run(context, |evaluator| evaluator.expand(query, range, names_max(context)))?;
-        paths.extend(nodes.into_iter().filter(|node| has_branches || node.is_series).map(|node| node.path));
-    }
+    let queries = queries(context, params)?;
+    let nodes: Vec<Vec<Node>> = run(context, |evaluator| {
+        queries.iter().map(|query| evaluator.expand(query, range, names_max(context))).collect()
+    })?;
 
+    let nodes = nodes.into_iter().flatten().filter(|node| has_branches || node.is_series);
+    let mut paths = Vec::from_iter(nodes.map(|node| node.path));
     paths.sort_unstable();
     paths.dedup();
     strings(context, ["{\"results\":[", "]}"], paths)

@@ -68,6 +68,11 @@ fn labels_that_a_proxy_adds_are_no_tags_and_the_query_log_has_the_target() {
         scene.render("m.*", [0, 60], &[("extra_label", "team=b")]),
         [("m.x".to_owned(), vec![(60, 2.0)])]
     );
+    assert_eq!(scene.json("tags/autoComplete/tags", &[("extra_label", "team=b")]), json!(["name"]));
+    assert_eq!(
+        scene.json("tags/autoComplete/values", &[("tag", "team"), ("extra_label", "team=b")]),
+        json!([])
+    );
 
     assert_eq!(scene.ask("render", &[("target", "noSuchFunction(m)")]).status, 400);
     assert!(scene.client.get("/api/v1/status/queries").unwrap().body.contains("noSuchFunction(m)"));

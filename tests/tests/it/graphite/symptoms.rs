@@ -102,6 +102,8 @@ fn different_steps_are_combined_in_a_range_that_begins_at_any_second() {
 fn downsampled_time_has_the_finest_step_that_covers_it_and_exact_sums() {
     let scene = Scene::new(1);
     write(&scene.client, &[scene.series("m", (30..DAY).step_by(60), |time| (time / 60 % 5) as f64)]);
+    // These samples lie on the boundaries of the intervals.
+    write(&scene.client, &[scene.series("aligned", (0..DAY).step_by(60), |time| (time / 60) as f64)]);
     scene.client.data(NAMESPACES, &[("default.downsample", "5m:forever,1h:forever")]).unwrap();
     assert_eq!(scene.points("m", [HOUR, HOUR + 120]), [(3660, 1.0), (3720, 2.0)]);
 
@@ -113,6 +115,14 @@ fn downsampled_time_has_the_finest_step_that_covers_it_and_exact_sums() {
     });
     for (target, value) in [("m", 2.0), ("consolidateBy(m,'max')", 4.0), ("cumulative(m)", 10.0)] {
         assert_eq!(scene.points(target, [HOUR, HOUR + 600]), [(3900, value), (4200, value)], "{target}");
+    }
+    for (target, first, second) in [
+        ("aligned", 67.0, 72.0),
+        ("cumulative(aligned)", 335.0, 360.0),
+        ("consolidateBy(aligned,'min')", 65.0, 70.0),
+        ("consolidateBy(aligned,'first')", 65.0, 70.0),
+    ] {
+        assert_eq!(scene.points(target, [HOUR, HOUR + 600]), [(3900, first), (4200, second)], "{target}");
     }
 }
 
