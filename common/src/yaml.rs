@@ -180,4 +180,15 @@ mod tests {
             assert_eq!(*inferred, format!("{sign}123456789012345680000000000000"));
         }
     }
+
+    #[test]
+    fn hexadecimal_token_is_inferred_as_a_number_only_if_it_has_64_bits() {
+        let wide = "0x123456789abcdef0123456789abcdef0";
+        for (token, expected) in [(wide, wide), ("0xff", "255")] {
+            let file = entries("f", &format!("join_token: {token}\n")).unwrap();
+
+            let Value::Scalar { inferred, .. } = &file[0].value else { panic!("{file:?}") };
+            assert_eq!(inferred, expected);
+        }
+    }
 }

@@ -97,13 +97,24 @@ fn scalar<E>(value: impl ToString) -> Result<Value, E> {
     Ok(Value::Scalar { text: value.to_string(), inferred: value.to_string() })
 }
 
+/// Returns whether `text` is an integer of more than 64 bits with a prefix such as `0x`. Released versions keep its text.
+fn is_wide_with_radix(text: &str, inferred: &str) -> bool {
+    let has_radix = matches!(
+        text.trim_start_matches(['+', '-']).as_bytes(),
+        [b'0', b'x' | b'X' | b'o' | b'O' | b'b' | b'B', ..]
+    );
+    has_radix && inferred.parse::<u64>().is_err() && inferred.parse::<i64>().is_err()
+}
+
 impl<'de> DeserializeSeed<'de> for Reader<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
         match self.0 {
             Some(Value::Scalar { inferred, .. }) => {
-                Ok(Value::Scalar { text: String::deserialize(from)?, inferred: inferred.clone() })
+                let text = String::deserialize(from)?;
+                let inferred = if is_wide_with_radix(&text, inferred) { &text } else { inferred }.clone();
+                Ok(Value::Scalar { text, inferred })
             }
             _ => from.deserialize_any(self),
         }
