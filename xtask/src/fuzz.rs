@@ -36,13 +36,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let mut failed = vec![];
     for target in chosen {
         println!("fuzzing {target} for {} s", options.seconds);
-        let mut command = std::process::Command::new("cargo");
-        command.current_dir(workspace::root());
-        // Sanitizers and coverage need nightly. An inherited toolchain setting would override `+nightly`.
-        command
-            .env_remove("RUSTUP_TOOLCHAIN")
-            .env_remove("CARGO")
-            .args(["+nightly", "fuzz", "run", target, "--"]);
+        // The flag for sanitizers is unstable. This variable allows it with the compiler of all other builds.
+        let mut command = workspace::cargo();
+        command.env("RUSTC_BOOTSTRAP", "1").args(["fuzz", "run", target, "--"]);
         command.arg(format!("-max_total_time={}", options.seconds));
         command.args(["-rss_limit_mb=1024", "-timeout=10", "-print_final_stats=0", "-verbosity=0"]);
         if !command.status().context("starting cargo fuzz")?.success() {

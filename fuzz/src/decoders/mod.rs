@@ -2,7 +2,7 @@
 //!
 //! Each module has two functions. `check` asserts the invariants that hold for any input, and returns whether the input
 //! was accepted. `seeds` returns valid encodings for the initial corpus. The targets in `fuzz_targets/` run the checks
-//! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without a nightly compiler.
+//! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without instrumentation.
 
 pub mod arrivals;
 pub mod backup_jobs;

@@ -74,7 +74,7 @@ fn histories() -> Command {
     cargo
 }
 
-/// Builds the fuzz targets without instrumentation, which needs no nightly compiler.
+/// Builds the fuzz targets without instrumentation.
 fn build_fuzz_targets() -> Result<()> {
     let mut cargo = workspace::cargo();
     must(cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").args([
