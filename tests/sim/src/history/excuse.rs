@@ -30,7 +30,7 @@ excuses! {
     StaleSettings: "design/guarantees.md" "A node that has missed a change uses the earlier settings, also in previews.",
     Throttling: "use/namespaces.md" "writes get 503 with `Retry-After`, and senders retry",
     Deletion: "operate/deletion.md" "A write of the deleted series that is in flight may get 503.",
-    UnconfirmedClock: "design/guarantees.md" "those that summaries or rollups are about to replace need a leader",
+    UnconfirmedClock: "design/guarantees.md" "samples that summaries or rollups are about to replace need a leader",
     Election: "design/deduplication.md" "A failover waits, and a request with a new group gets 503.",
     SplitAdmission: "operate/series-limit.md" "If one copy is down and the others disagree, the write gets 503",
     Age: "use/sending.md" "Sarsen accepts samples in any order and of any age within the retention.",
