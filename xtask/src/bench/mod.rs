@@ -15,6 +15,7 @@ mod import;
 mod ingest;
 mod instance;
 mod load;
+mod plot;
 mod protocols;
 mod queries;
 mod rebuild;
@@ -51,6 +52,9 @@ pub struct Options {
     /// What to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Part::Ingest])]
     parts: Vec<Part>,
+    /// Draw Sarsen beside VictoriaMetrics in this SVG file; needs the parts `ingest`, `restart`, `head` and `blocks`
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
     /// How often each system is measured; the tables show medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -266,5 +270,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         println!("\n{table}");
     }
     fs::remove_dir_all(&bench.home).with_context(|| format!("removing {}", bench.home.display()))?;
+
+    if let Some(path) = &options.plot {
+        fs::write(path, plot::draw(&table)?).with_context(|| format!("writing {}", path.display()))?;
+    }
     Ok(ExitCode::SUCCESS)
 }

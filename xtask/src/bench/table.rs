@@ -18,6 +18,12 @@ impl Table {
         self.rows.is_empty()
     }
 
+    /// Returns the median of the rounds, if the quantity was measured for `system`.
+    pub fn median(&self, quantity: &str, system: System) -> Option<f64> {
+        let (_, figures) = self.rows.iter().find(|(known, _)| known == quantity)?;
+        median(figures.iter().filter(|(of, _)| *of == system).map(|(_, figure)| *figure).collect())
+    }
+
     /// Adds the measurement of one round, and prints it as progress.
     pub fn add(&mut self, quantity: &str, system: System, figure: f64) {
         println!("{system:?}: {quantity}: {}", number(figure));
@@ -33,11 +39,10 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: String = self.systems.iter().map(|system| format!(" {system:?} |")).collect();
         write!(f, "| |{names}\n|---|{}", "--:|".repeat(self.systems.len()))?;
-        for (quantity, figures) in &self.rows {
+        for (quantity, _) in &self.rows {
             write!(f, "\n| {quantity} |")?;
             for system in &self.systems {
-                let own = figures.iter().filter(|(of, _)| of == system).map(|(_, figure)| *figure);
-                write!(f, " {} |", median(own.collect()).map(number).unwrap_or_default())?;
+                write!(f, " {} |", self.median(quantity, *system).map(number).unwrap_or_default())?;
             }
         }
         Ok(())
@@ -50,7 +55,7 @@ pub fn median(mut figures: Vec<f64>) -> Option<f64> {
 }
 
 /// Formats small numbers with decimals and large numbers with thousands separators.
-fn number(value: f64) -> String {
+pub fn number(value: f64) -> String {
     if value < 100.0 {
         return format!("{value:.0$}", if value < 10.0 { 2 } else { 1 });
     }
