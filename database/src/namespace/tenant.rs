@@ -12,8 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 #[derive(Default)]
 pub(crate) struct Tenant {
     pub memory: Owner,
+    /// The samples that all nodes have taken from senders.
     pub rate: Mutex<RateLimiter>,
-    /// The part of `rate` that this node's rules have used. Only that throttles them.
+    /// The results of this node's rules. They are no part of `rate`, because rules could then lock all senders out.
     pub rate_of_rules: Mutex<RateLimiter>,
     pub late: Mutex<LateSeries>,
     /// The writes of this node, and those of the others as of the time in `arrivals_asked`.
@@ -84,9 +85,17 @@ pub(crate) struct Counters {
     pub cold_requests: u64,
     #[prost(uint64, tag = "11")]
     pub cold_read_bytes: u64,
+    /// The part of `samples` that rules have written. Nodes up to 0.4.0 report 0.
+    #[prost(uint64, tag = "12")]
+    pub rule_samples: u64,
 }
 
 impl Counters {
+    /// Returns the number of samples that count towards the rate of senders.
+    pub fn sent_samples(&self) -> u64 {
+        self.samples.saturating_sub(self.rule_samples)
+    }
+
     pub fn add_to(&self, usage: &mut api::NamespaceUsage) {
         usage.active_series += self.active_series;
         usage.bytes += self.bytes;

@@ -235,7 +235,8 @@ impl Usage {
                 for (node, answer) in &answers {
                     let Some(now) = answer.namespaces.get(namespace.name()) else { continue };
                     let before = totals.get(node).and_then(|totals| totals.get(namespace.name()));
-                    samples += before.map_or(0, |before| now.samples.saturating_sub(before.samples));
+                    samples +=
+                        before.map_or(0, |before| now.sent_samples().saturating_sub(before.sent_samples()));
                     queries += now.query_demand;
                 }
                 namespace.tenant.queries_elsewhere.store(queries, Relaxed);

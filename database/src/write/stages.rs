@@ -182,13 +182,18 @@ impl Pipeline {
         self.detector.offer(namespace, batch);
         // Earlier stages remove series, but leave their rows.
         let samples = batch.series.iter().map(|one| u64::from(one.floats_len + one.histograms_len)).sum();
-        namespace.tenant.counters.lock().samples += samples;
-        if let Some(rate) = namespace.config.samples_per_second_max {
-            let running_ms = self.env.clock().running_ms();
-            namespace.tenant.rate.lock().add(rate, running_ms, samples);
-            if origin == Origin::Rule {
-                origin.rate(&namespace.tenant).lock().add(rate, running_ms, samples);
-            }
+        let mut counters = namespace.tenant.counters.lock();
+        counters.samples += samples;
+        if matches!(origin, Origin::Rule | Origin::RuleState) {
+            counters.rule_samples += samples;
+        }
+        drop(counters);
+
+        // The state of rules is never throttled, so it uses neither allowance.
+        if origin != Origin::RuleState
+            && let Some(rate) = namespace.config.samples_per_second_max
+        {
+            origin.rate(&namespace.tenant).lock().add(rate, self.env.clock().running_ms(), samples);
         }
     }
 }

@@ -255,9 +255,8 @@ impl Driver {
         let has_old_samples = request.rows.iter().any(|(key, _)| is_old(*key));
 
         let tenant = self.tenant(&request.ns);
-        let may_exceed_rate = |one: &Settings| {
-            one.rate_max.is_some_and(|rate| tenant.samples_sent > rate * BURST_S || one.has_rules)
-        };
+        let may_exceed_rate =
+            |one: &Settings| one.rate_max.is_some_and(|rate| tenant.samples_sent > rate * BURST_S);
         let own = match failure {
             Failure::Throttled => Excuse::Throttling.when(settings.iter().any(may_exceed_rate)),
             Failure::Overtaken => Excuse::Deletion
