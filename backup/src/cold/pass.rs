@@ -29,6 +29,8 @@ pub(super) struct Memory {
     pub copied: BTreeSet<u128>,
     /// The monotonic time of the last step of the scrub.
     pub scrubbed_ms: Option<u64>,
+    /// The shard and the key of the object that the scrub has probed last.
+    pub scrubbed: Option<(Shard, u128)>,
     /// Number of locations that were written to `cold-locations`.
     pub locations: usize,
 }

@@ -154,7 +154,7 @@ impl Pass<'_> {
         self.change(entry, Event::Remove(()))
     }
 
-    /// Probes one object if that is due, so that each is probed once in `scrub_period`.
+    /// Probes the objects that are due, in order, so that each is probed once in `scrub_period`.
     pub fn scrub(&mut self) -> Result<()> {
         let view = self.view();
         let shards =
@@ -170,10 +170,14 @@ impl Pass<'_> {
         let due = (now_ms - *last_ms) / interval_ms.max(1);
         *last_ms += due * interval_ms.max(1);
 
-        // The wall clock chooses the objects, so that a restart continues the round.
-        let slot = self.tier.backups.parts.clock.now().0.unsigned_abs() / interval_ms.max(1);
-        for behind in 0..due.min(stubs.len() as u64) {
-            let stub = &stubs[(slot.saturating_sub(behind) % stubs.len() as u64) as usize];
+        let order = |stub: &Stub| (stub.cold.object.shard, stub.cold.object.key);
+        let first = match self.memory.scrubbed {
+            Some(last) => stubs.partition_point(|stub| order(stub) <= last),
+            // The wall clock chooses the first object, so that a restart continues the round.
+            None => (self.tier.backups.parts.clock.now().0.unsigned_abs() / interval_ms.max(1)) as usize,
+        };
+        for stub in stubs.iter().cycle().skip(first % stubs.len()).take(stubs.len().min(due as usize)) {
+            self.memory.scrubbed = Some(order(stub));
             // The next pass records a fault.
             self.probe(stub.cold.object)?;
         }
