@@ -37,8 +37,9 @@ impl Namespace {
                 .cloned();
             let key = (Series { metric: VALUE, ..series }, time);
             match self.samples.get_mut(&key).filter(|known| !matches!(known.fate, Fate::Gone(_))) {
-                // A write that is still running may have reached the rollup.
-                Some(known) if raw.sent_at > known.sent_at => {
+                // A write that is still running may have reached the rollup. If the shadow may be lost, the rollup may
+                // also have started over with the sample that has taken its place.
+                Some(known) if raw.sent_at > known.sent_at || matches!(known.fate, Fate::May) => {
                     let (least, most) = raw.values.into_inner();
                     known.values = least.min(*known.values.start())..=most.max(*known.values.end());
                 }
