@@ -283,11 +283,13 @@ fn percent_like(
 
 pub fn as_percent(call: &Call) -> Result<Vec<Series>> {
     let mut list = call.input()?;
+    // A wrong total is an error even without parts.
+    let mut totals = call.series(1)?;
     if list.is_empty() {
         return Ok(list);
     }
     if !call.arguments.all(2).is_empty() {
-        return percent_by_nodes(call, list);
+        return percent_by_nodes(call, list, totals);
     }
 
     let of_one = |total: &Series| {
@@ -295,6 +297,12 @@ pub fn as_percent(call: &Call) -> Result<Vec<Series>> {
             let mut result = quotient(call, "asPercent", series, total, 100.0)?;
             if result.slots.step == series.slots.step {
                 result.slots = series.slots;
+            }
+            // Graphite names a total without a name after the pattern of the part.
+            if total.name.is_empty() {
+                result.alias(&format!("asPercent({},{})", series.name, series.expression))?;
+                result.expression = result.name.clone();
+                result.tag("name", result.name.clone())?;
             }
             Ok(result)
         };
@@ -311,7 +319,7 @@ pub fn as_percent(call: &Call) -> Result<Vec<Series>> {
             };
             list.iter().map(percent).collect()
         }
-        _ => match &mut call.series(1)?[..] {
+        _ => match &mut totals[..] {
             totals if totals.len() == list.len() => {
                 list.sort_by(|a, b| a.name.cmp(&b.name));
                 totals.sort_by(|a, b| a.name.cmp(&b.name));
@@ -331,13 +339,13 @@ pub fn as_percent(call: &Call) -> Result<Vec<Series>> {
 }
 
 /// Relates each series to the total of those with the same nodes, in the second argument or else in the first.
-fn percent_by_nodes(call: &Call, list: Vec<Series>) -> Result<Vec<Series>> {
+fn percent_by_nodes(call: &Call, list: Vec<Series>, totals: Vec<Series>) -> Result<Vec<Series>> {
     if call.arguments.optional_number(1).is_some() {
         return invalid("with nodes, the total of `asPercent` must be series or `None`");
     }
     let by_key = |list| groups(list, |series| key_of(series, call.arguments.all(2)));
     let parts = by_key(list);
-    let given = (!call.arguments.all(1).is_empty()).then(|| call.series(1)).transpose()?.map(by_key);
+    let given = (!call.arguments.all(1).is_empty()).then(|| by_key(totals));
 
     let totals = given.as_ref().unwrap_or(&parts);
     let mut unused: HashMap<&str, &[Series]> =

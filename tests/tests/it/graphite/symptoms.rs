@@ -99,6 +99,18 @@ fn different_steps_are_combined_in_a_range_that_begins_at_any_second() {
 }
 
 #[test]
+fn total_of_a_percentage_is_always_evaluated_and_may_lack_a_name() {
+    let scene = Scene::new(1);
+    scene.fill("m.a", 60, |_| 1.0);
+    scene.fill("m.b", 60, |_| 2.0);
+    assert_eq!(scene.render("pct(m.*,alias(m.b,''))", [0, 60], &[])[0].0, "asPercent(m.a,m.*)");
+
+    let from = scene.origin.to_string();
+    let target = "pct(none,divideSeriesLists(m.*,m.a))";
+    assert_eq!(scene.ask("render", &[("target", target), ("from", &from)]).status, 400);
+}
+
+#[test]
 fn downsampled_time_has_the_finest_step_that_covers_it_and_exact_sums() {
     let scene = Scene::new(1);
     write(&scene.client, &[scene.series("m", (30..DAY).step_by(60), |time| (time / 60 % 5) as f64)]);
