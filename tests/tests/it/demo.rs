@@ -1,5 +1,6 @@
 //! `sarsen demo`, and the other commands of the README.
 
+use regex::Regex;
 use std::path::Path;
 use std::process::Command;
 use tests::client::Client;
@@ -30,7 +31,18 @@ fn commands_of_the_readme_print_what_it_shows() {
     let mut terminal = Terminal::new();
     // The alias builds the same program.
     terminal.fill("cargo demo", "sarsen demo");
-    terminal.run(Page::open("README.md").rest());
+    // The README has the transcript of one run. Its times, folder, port, node id and progress differ in the next.
+    let varying =
+        Regex::new(r"(?m)^ *\d+( s  )|/tmp/\S+|(:)\d{4,5}|(node )[0-9a-f]{8}|(rebuilt )\d+").unwrap();
+    let mut examples = Page::open("README.md").rest();
+    for example in &mut examples {
+        let output = varying.replace_all(&example.output, "$2$3$4…$1");
+        let mut lines = Vec::from_iter(output.lines());
+        lines.dedup();
+        example.output = lines.join("\n");
+    }
+    terminal.run(examples);
+
     let lines = read("README.md").split("```").find(|block| block.starts_with("yaml")).unwrap().to_owned();
     assert!(read("docs/use/sending.md").contains(&lines), "a real Prometheus is tested with that page");
 }
