@@ -79,7 +79,10 @@ fn every_read_route_obeys_or_refuses_extra_labels_and_filters() {
                 "extra_label=shown=x&extra_filters[]={site=%22north%22}&extra_filters[]=secret",
             ] {
                 let (status, text) = ask(query, &[]);
-                let is_obeyed = status == 200 && text.contains("shown") && !text.contains("secret");
+                // A label that `extra_label` fixes is no tag, so the series shows by its other label.
+                let is_hidden = name.ends_with("autoComplete/tags") && query.contains("extra_label=shown");
+                let shown = if is_hidden { "site" } else { "shown" };
+                let is_obeyed = status == 200 && text.contains(shown) && !text.contains("secret");
                 assert!(
                     if is_refused { status == 400 } else { is_obeyed },
                     "{path}?{query}: {status} {text}"
