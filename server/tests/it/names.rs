@@ -20,6 +20,7 @@ const OTHERS: [(&str, &[&str]); 13] = [
             "without-peers",
             "seconds",
             "list",
+            "plot",
             "baseline",
             "dashboards",
             "nodes",
