@@ -452,13 +452,13 @@ impl Controller {
         let Some(state) = &mut self.state else {
             return self.stop(Stop::other("BUG: a command came before the state that it changes"));
         };
+        self.must_compact |= matches!(request.command, Command::Delete { .. } | Command::Put { .. });
         if index <= state.applied() {
             // The current state, which a peer sent directly, already includes this entry.
             return;
         }
         let result = state.apply(index, &request);
         self.publisher.invalidate();
-        self.must_compact |= matches!(request.command, Command::Delete { .. } | Command::Put { .. });
         // The leader's reply may be lost or late, so a proposer also finds its result in the log.
         self.pending.on_commit(request.token, index, &result);
         if let Some(waiting) = token.and_then(|token| self.pending.end(token)) {

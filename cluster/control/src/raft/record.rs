@@ -165,6 +165,10 @@ pub(super) fn snapshot(snapshot: &Snapshot) -> Vec<u8> {
     out.0
 }
 
+pub(super) fn is_snapshot(record: &[u8]) -> bool {
+    record.first() == Some(&SNAPSHOT)
+}
+
 /// Returns the commands among `entries`, with their indexes.
 pub(super) fn commands(entries: &[Entry]) -> impl Iterator<Item = (u64, &[u8])> {
     let is_command =

@@ -1,6 +1,7 @@
 //! A member's on-disk log. Performs each [`super::Effect::Persist`] in order, with blocking I/O.
 
-use super::record::{Batch, Durable, Identity, Replay};
+use super::member::whole;
+use super::record::{self, Batch, Durable, Identity, Replay};
 use crate::file::SINGLE_NODE_ADVICE;
 use cluster_core::stop::{Reason, Stop};
 use disk::Vfs;
@@ -72,7 +73,14 @@ impl Store {
         let options =
             Options { segment_bytes: SEGMENT_BYTES, preallocate: false, reach: true, ..Options::default() };
         let mut replay = Replay::default();
-        let (log, recovered) = Log::recover(vfs, dir, options, &mut |record| replay.take(record.payload))?;
+        let mut first_segment = None;
+        let mut has_obsolete_segments = false;
+        let (log, recovered) = Log::recover(vfs, dir, options, &mut |record| {
+            let first = *first_segment.get_or_insert(record.segment);
+            has_obsolete_segments |= record.segment > first && record::is_snapshot(record.payload);
+            replay.take(record.payload);
+        })?;
+
         let damaged = |what: String| Error::Damaged { dir: dir.to_owned(), what };
         if let Some(range) = recovered.corrupt.first() {
             return Err(damaged(format!(
@@ -84,12 +92,17 @@ impl Store {
             return Err(damaged(format!("{} belongs to another log", path.display())));
         }
         let durable = replay.finish().map_err(|error| damaged(error.to_string()))?;
-        match expected {
-            Some(expected) if durable.identity() != Some(expected) => {
-                Err(Error::Foreign { dir: dir.to_owned(), expected, found: durable.identity() })
-            }
-            _ => Ok((Store { log }, durable)),
+        if let Some(expected) = expected.filter(|expected| durable.identity() != Some(*expected)) {
+            return Err(Error::Foreign { dir: dir.to_owned(), expected, found: durable.identity() });
         }
+
+        // Finish an interrupted compaction: its old segments may hold the selectors of a deletion.
+        let store = Store { log };
+        if let Some(identity) = durable.identity().filter(|_| has_obsolete_segments) {
+            let records = whole(&identity, &durable);
+            store.persist(&Batch { sequence: 0, records, sync: true, whole: true })?;
+        }
+        Ok((store, durable))
     }
 
     /// Appends a batch. If it has `sync` or `whole` set, it and all earlier batches are durable on return.

@@ -181,6 +181,52 @@ fn what_a_crash_leaves_of_segments_that_are_removed_is_read_over() {
 }
 
 #[test]
+fn entries_of_a_snapshot_leave_the_disk_wherever_the_compaction_was_cut_short() {
+    use disk::Vfs;
+    use disk::fault::{Fault, Operation, Rule};
+    const SECRET: &[u8] = b"the selector of a deletion";
+    let dir = std::path::Path::new("/raft");
+    let writes = (1..=3).map(|nth| Rule::new(Operation::Write, Fault::Short).nth(nth));
+    let mut recovered_snapshots = 0;
+
+    for rule in writes.chain([Rule::new(Operation::Remove, Fault::Eio)]) {
+        let vfs = std::sync::Arc::new(disk::FaultVfs::new(disk::CrashVfs::new()));
+        let (store, _) = Store::open(vfs.clone(), dir, None).unwrap();
+        let perform = |member: &mut Member, mut effects: Vec<Effect>| {
+            while let Some(effect) = effects.pop() {
+                if let Effect::Persist(batch) = effect {
+                    store.persist(&batch)?;
+                    effects.extend(member.persisted(batch.sequence));
+                }
+            }
+            Ok::<_, Error>(())
+        };
+        let (mut member, effects) = Member::create(identity(1), Vec::new(), Options::default());
+        perform(&mut member, effects).unwrap();
+        let effects = member.lead_alone();
+        perform(&mut member, effects).unwrap();
+        let effects = member.propose(SECRET.to_vec(), 1);
+        perform(&mut member, effects).unwrap();
+
+        vfs.add(rule);
+        let index = member.delivered();
+        let effects = member.snapshot(index, b"state".to_vec());
+        let _ = perform(&mut member, effects);
+        vfs.clear();
+
+        // Without the snapshot, the entry is delivered again, and causes another compaction.
+        let (_, durable) = Store::open(vfs.clone(), dir, Some(identity(1))).unwrap();
+        let has_snapshot = durable.snapshot.index == index;
+        let has_secret = vfs.list(dir).unwrap().iter().any(|file| {
+            vfs.read(&dir.join(&file.name)).unwrap().windows(SECRET.len()).any(|bytes| bytes == SECRET)
+        });
+        assert_eq!(has_secret, !has_snapshot);
+        recovered_snapshots += usize::from(has_snapshot);
+    }
+    assert!(recovered_snapshots > 0);
+}
+
+#[test]
 fn bytes_that_no_member_sent_change_nothing() {
     let mut rng = Rng(1);
     let (mut member, _) = Member::create(identity(1), Vec::new(), Options::default());
