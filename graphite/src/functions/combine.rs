@@ -204,7 +204,13 @@ pub fn by_tags(call: &Call) -> Result<Vec<Series>> {
 }
 
 /// Returns `factor` times the quotient, which is null where the divisor is 0.
-fn quotient(call: &Call, function: &str, dividend: &Series, divisor: &Series, factor: f64) -> Result<Series> {
+fn named_quotient(
+    call: &Call,
+    name: &str,
+    dividend: &Series,
+    divisor: &Series,
+    factor: f64,
+) -> Result<Series> {
     call.context.evaluator.check()?;
     let slots = Slots::common([dividend, divisor])?;
     let [(dividends, a), (divisors, b)] = [dividend, divisor].map(|series| {
@@ -212,12 +218,17 @@ fn quotient(call: &Call, function: &str, dividend: &Series, divisor: &Series, fa
         (series.consolidated(factor), series.values.len().div_ceil(factor))
     });
 
-    let name = format!("{function}({},{})", dividend.name, divisor.name);
-    let mut result = call.context.new_series(&name, slots, a.max(b))?;
+    let mut result = call.context.new_series(name, slots, a.max(b))?;
     for (value, (dividend, divisor)) in result.values.iter_mut().zip(dividends.zip(divisors)) {
         *value = divide_value(dividend, divisor) * factor;
     }
     Ok(result)
+}
+
+/// Like [`named_quotient`], with the name of a call of `function` on both series.
+fn quotient(call: &Call, function: &str, dividend: &Series, divisor: &Series, factor: f64) -> Result<Series> {
+    let name = format!("{function}({},{})", dividend.name, divisor.name);
+    named_quotient(call, &name, dividend, divisor, factor)
 }
 
 fn divide_value(dividend: f64, divisor: f64) -> f64 {
@@ -294,15 +305,12 @@ pub fn as_percent(call: &Call) -> Result<Vec<Series>> {
 
     let of_one = |total: &Series| {
         let percent = |series: &Series| {
-            let mut result = quotient(call, "asPercent", series, total, 100.0)?;
+            // Graphite names a total without a name after the pattern of the part.
+            let total_name = if total.name.is_empty() { &series.expression } else { &total.name };
+            let name = format!("asPercent({},{total_name})", series.name);
+            let mut result = named_quotient(call, &name, series, total, 100.0)?;
             if result.slots.step == series.slots.step {
                 result.slots = series.slots;
-            }
-            // Graphite names a total without a name after the pattern of the part.
-            if total.name.is_empty() {
-                result.alias(&format!("asPercent({},{})", series.name, series.expression))?;
-                result.expression = result.name.clone();
-                result.tag("name", result.name.clone())?;
             }
             Ok(result)
         };

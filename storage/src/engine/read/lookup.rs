@@ -156,33 +156,19 @@ fn labels_among(state: &mut MutexGuard<'_, State>, series: &[u32], range: TimeRa
     Some(found)
 }
 
-/// Returns whether a series with this label may have samples in `range`, or `None` if the head was rebuilt meanwhile.
+/// Returns whether a series with this label may have samples in `range` and has a slot that `is_selected` accepts.
+/// Returns `None` if the head was rebuilt meanwhile.
 fn has_samples(
     state: &mut MutexGuard<'_, State>,
     pace: &mut Pace,
     label: u32,
     range: TimeRange,
-) -> Option<bool> {
-    for position in 0..state.head.index.slots(label).len() {
-        pace.visit(state)?;
-        if state.head.overlaps(state.head.index.slots(label)[position], range) {
-            return Some(true);
-        }
-    }
-    Some(false)
-}
-
-/// Like [`has_samples`], for the series that `matchers` select.
-fn has_matching_samples(
-    state: &mut MutexGuard<'_, State>,
-    pace: &mut Pace,
-    (label, matchers): (u32, &[Matcher]),
-    range: TimeRange,
+    is_selected: impl Fn(&Head, u32) -> bool,
 ) -> Option<bool> {
     for position in 0..state.head.index.slots(label).len() {
         pace.visit(state)?;
         let slot = state.head.index.slots(label)[position];
-        if state.head.overlaps(slot, range) && namespace::selects(matchers, &state.head.labels(slot)) {
+        if state.head.overlaps(slot, range) && is_selected(&state.head, slot) {
             return Some(true);
         }
     }
@@ -288,7 +274,7 @@ impl HeadTexts {
                 let label = state.head.index.name(name).1[position];
                 *mark = match &selected {
                     Some(selected) => selected.get(label as usize) == Some(&true),
-                    None => has_samples(state, &mut pace, label, range)?,
+                    None => has_samples(state, &mut pace, label, range, |_, _| true)?,
                 };
             }
         }
@@ -388,6 +374,7 @@ impl CachedTexts {
         range: TimeRange,
         marks: &mut Vec<bool>,
     ) -> Option<()> {
+        let is_selected = |head: &Head, slot| namespace::selects(matchers, &head.labels(slot));
         let mut pace = Pace::default();
         let mut position = 0;
         while let Some(label) = state.head.index.metric_name_at(position) {
@@ -395,7 +382,7 @@ impl CachedTexts {
             let verdict = names.test(name);
             position = if verdict.is_member {
                 let at = self.mark_of(key.text(name), marks);
-                marks[at] = marks[at] || has_matching_samples(state, &mut pace, (label, matchers), range)?;
+                marks[at] = marks[at] || has_samples(state, &mut pace, label, range, is_selected)?;
                 let text = self.texts.get(at as u32);
                 let is_done = marks[at] && key.is_branch(text);
                 state.head.index.next_metric_name(position, is_done.then_some(text.as_bytes()))
