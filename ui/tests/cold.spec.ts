@@ -1,6 +1,7 @@
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { NodeStatus } from "../src/api/types";
 import { range } from "./support/data";
 import type { Node } from "./support/node";
 import { expect, go, inspect, open, region, rows, test } from "./support/test";
@@ -14,6 +15,13 @@ test.afterEach(() => rmSync(location, { recursive: true, maxRetries: 3 }));
 async function post(node: Node, path: string, body = {}) {
   const response = await fetch(node.url + path, { method: "POST", body: JSON.stringify(body) });
   expect(response.ok, await response.text()).toBe(true);
+}
+
+/** Returns the number of block files that a merge or the cold tier has replaced, and that await their removal. */
+async function replacedBlocks(node: Node) {
+  const { data }: { data: NodeStatus } = await (await fetch(`${node.url}/api/v1/status/node`)).json();
+  const files = readdirSync(join(node.dir, "blocks"), { recursive: true, encoding: "utf8" });
+  return files.filter((name) => name.endsWith(".block")).length - data.storage!.blocks;
 }
 
 test("the cold tier is shown once it is set, with its costs and lost objects", async ({ page, newNode }) => {
@@ -51,7 +59,8 @@ test("the cold tier is shown once it is set, with its costs and lost objects", a
   await expect(region(page, "Costs")).toContainText(/Of which cold.*Cold requests/);
   await inspect(page, "cold-costs");
 
-  // The restart empties the cache in memory.
+  // The restart empties the cache in memory. It would recover the samples from a replaced block.
+  await expect.poll(() => replacedBlocks(node)).toBe(0);
   await node.kill();
   for (const entry of readdirSync(location, { withFileTypes: true }))
     if (entry.isDirectory()) rmSync(join(location, entry.name), { recursive: true });

@@ -9,8 +9,9 @@ export default class CargoReporter implements Reporter {
     process.stdout.write(chunk);
   }
 
-  onError(error: TestError) {
-    console.error(error.stack ?? error.message);
+  onError({ location, stack, message }: TestError) {
+    if (location) console.error(`failed at ${location.file}:${location.line}:`);
+    console.error(stack ?? message);
   }
 
   onTestEnd(test: TestCase, { status, errors }: TestResult) {

@@ -105,7 +105,9 @@ impl Tally {
     }
 
     fn keep_panic(&mut self, line: &str) {
-        if line.starts_with("thread '") && line.contains(" panicked at ") {
+        let is_panic = line.starts_with("thread '") && line.contains(" panicked at ");
+        // The web page's tests report with the second form.
+        if is_panic || line.starts_with("failed at ") {
             self.panic_lines_left = PANIC_LINES_MAX;
         } else if line.is_empty() || line.starts_with("note: run with") || line == "stack backtrace:" {
             self.panic_lines_left = 0;
