@@ -154,7 +154,8 @@ impl Deletions {
         // The series must be deleted even if their helper series cannot be found.
         let (has_no_alerts, (helpers, is_complete)) =
             self.queries.run(lookup, find).await.unwrap_or_default();
-        if has_no_alerts {
+        // A running turn may be about to store the namespace's first alert.
+        if has_no_alerts && self.env.cluster.view().details.of(&scope.namespace).rules.is_empty() {
             // These selectors would double the size of the deletion in the control state.
             alerts.clear();
         }

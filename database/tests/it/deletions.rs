@@ -1,6 +1,8 @@
 //! The database never undoes a deletion by itself.
 
 use crate::node::{NOW, Node, decode, until};
+use cluster_core::rules::RulesPatch;
+use cluster_core::state::Command;
 use database::{Error, Origin};
 use model::{Batch, TimeRange};
 use std::assert_matches;
@@ -17,6 +19,19 @@ async fn derived_rows_lose_exactly_the_samples_deleted_after_their_ticket() {
         node.write_during(&ticket, &["before", "during", "kept"], &[1, 2, 3], deletion).await.unwrap();
         assert_eq!(node.stored().await, ["during [1, 3]", "kept [1, 2, 3]"], "{origin:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_alert_of_a_namespace_stores_no_state_of_a_series_that_was_deleted_during_its_turn() {
+    let node = Node::start().await;
+    let set = [("g".to_owned(), "rules".into())].into();
+    let patch = RulesPatch { namespace: "team".into(), file: "f".into(), set, ..RulesPatch::default() };
+    node.cluster.propose(Command::PatchRules { patch }).await.unwrap();
+
+    let turn = node.ticket(Origin::RuleState);
+    node.delete("team", "{password='secret'}", TimeRange::ALL).await;
+    node.write(&turn, &[r#"sarsen_rule_alert_state{source_password="secret"}"#], &[1]).await.unwrap();
+    assert_eq!(node.stored().await, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
