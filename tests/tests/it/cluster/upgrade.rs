@@ -3,13 +3,14 @@
 use super::*;
 use serde_json::{Value, json};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tests::process::{BOUND, binary};
 use tests::random::Random;
 use tests::until::until;
 
 const TOKEN: &str = "a-token-for-this-test";
 const NAMESPACES: &str = "/api/v1/admin/namespaces";
+const COLD: &str = "/api/v1/admin/cold/set";
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 1440 * MINUTE;
 const GROUP: &str = "name: g
@@ -241,18 +242,24 @@ fn namespaces_pairs_rules_and_summaries_of_release_0_3_survive_an_upgrade_under_
     upgrade_with_features(release_0_3(), true);
 }
 
-fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
-    let dir = folder();
+/// Starts three nodes of the program `old`, with a short grace period.
+fn start_release(dir: &Path, old: &Path) -> Cluster {
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
     for number in 0..3 {
         let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
-        let home = dir.path().join(format!("node{number}"));
+        let home = dir.join(format!("node{number}"));
         let mut node = Member::new(&home, &repaired_every("1s"), &peers, Some(TOKEN));
         node.set("SARSEN_RETENTION_GRACE", "1s").set("SARSEN_HTTP_DELETE_SERIES", "yes");
-        node.run(Some(old.clone())).start();
+        node.run(Some(old.to_owned())).start();
         cluster.nodes.push(node);
     }
     cluster.await_safe();
+    cluster
+}
+
+fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
+    let dir = folder();
+    let mut cluster = start_release(dir.path(), &old);
     let clients = cluster.clients();
     let settings = json!({
         "history": {"downsample": "30m:forever"},
@@ -311,6 +318,76 @@ fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
     check_all(&loads, &team);
     check_reused(&clients, mark);
     check_features();
+}
+
+/// Waits until the data of the status `route` satisfies `is_expected` on all nodes.
+fn await_status(clients: &[Client], route: &str, is_expected: impl Fn(&Value) -> bool) {
+    for client in clients {
+        until(&format!("the status `{route}` of {}", client.url()), BOUND, || {
+            let data = client.get(&format!("/api/v1/status/{route}"))?.json()["data"].take();
+            is_expected(&data).then_some(()).ok_or(data.to_string())
+        });
+    }
+}
+
+/// Returns the values of Graphite's sum of `hosts.*.load` in the hour after `start`, without nulls.
+fn graphite_sum(client: &Client, start: i64) -> Vec<f64> {
+    let [from, end] = [start, start + 60 * MINUTE].map(|ms| (ms / 1_000).to_string());
+    let fields = [("target", "sumSeries(hosts.*.load)"), ("from", &from), ("until", &end)];
+    until("a Graphite query", PATIENCE, || {
+        let answer = client.form("/graphite/render", &fields)?;
+        let points = answer.json()[0]["datapoints"].take();
+        Ok(points.as_array().ok_or(answer.body)?.iter().filter_map(|point| point[0].as_f64()).collect())
+    })
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn features_of_this_release_work_on_the_data_of_the_previous_one_after_an_upgrade_under_load() {
+    let dir = folder();
+    let mut cluster = start_release(dir.path(), &previous_release());
+    let clients = cluster.clients();
+
+    // The previous release writes the blocks that later go cold.
+    let old = now_ms() / DAY * DAY - 10 * DAY;
+    let sample = |host, n| format!("{{\"hosts.h{host}.load\"}} {n} {}\n", old + MINUTE * n);
+    let text: String = (1..=60).flat_map(|n| (0..10).map(move |host| sample(host, n))).collect();
+    send(&clients[0], "POST", "/api/v1/import/prometheus?consistency=all", &text);
+    for (number, client) in clients.iter().enumerate() {
+        client.drain();
+        restart(&mut cluster, number, &[], |node| node);
+    }
+    let sums = Vec::from_iter((1..=60).map(|n| f64::from(10 * n)));
+    let cold = json!({"location": dir.path().join("cold"), "after": "2d"}).to_string();
+
+    let start = yesterday();
+    let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(100))];
+    under_load(&loads, &clients, Random::announced("upgrade").number(), || {
+        restart(&mut cluster, 0, &loads, |node| node.run(None));
+        assert_eq!(graphite_sum(&clients[0], old), sums);
+        let early = clients[0].send("POST", COLD, &[], cold.as_bytes()).unwrap();
+        assert!(early.status >= 400 && early.body.contains("upgrade"), "{early:?}");
+
+        for number in 1..3 {
+            restart(&mut cluster, number, &loads, |node| node.run(None));
+        }
+        await_status(&clients, "cluster", |status| status["headroom"]["summary"].is_string());
+        await_status(&clients, "problems", |status| status["problems"].is_array());
+
+        send(&clients[0], "POST", COLD, &cold);
+        await_status(&clients, "events", |status| status["acts"].to_string().contains("cold tier"));
+        await_status(&clients, "node", |status| status["storage"]["coldBytes"].as_u64() > Some(0));
+
+        roll(&mut cluster, &loads, |node| node);
+        clients.iter().for_each(|client| assert_eq!(graphite_sum(client, old), sums));
+
+        send(&clients[0], "POST", NAMESPACES, r#"{"default":{"graphite_steps":"hosts.**:10m"}}"#);
+        await_settings(&clients, "default", |own| own["graphite_steps"].is_string());
+        clients.iter().for_each(|client| assert_eq!(graphite_sum(client, old).len(), 6));
+    });
+
+    cluster.await_healed(old, loads[0].end(), BOUND);
+    check_all(&loads, &clients);
 }
 
 #[test]
