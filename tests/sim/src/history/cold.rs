@@ -153,7 +153,12 @@ impl Driver {
         if self.cluster.nodes > 1 || self.view.details.cold.is_none() {
             return;
         }
+
+        // A healed world drops all scheduled actions. Those of earlier faults must be over, and later ones must run.
+        self.await_that(|driver| driver.world.env.schedule.now_ms() > driver.faults_end_ms);
         self.recover();
+        self.world.healed = false;
+
         self.inject(vec![(0, Action::Kill(0))]);
         for store in self.view.details.cold.iter().flat_map(|cold| &cold.stores) {
             let folder = format!("{:032x}", store.owner.get());
