@@ -243,6 +243,11 @@ impl Node {
         probes::report(&self.shared).problems
     }
 
+    /// Returns whether the node has started so recently that its peers may still report it as unreachable.
+    pub fn has_just_started(&self) -> bool {
+        probes::may_predate_port(&self.shared)
+    }
+
     /// Passes all metadata to the other nodes again, when clients next send it.
     pub fn resend_metadata(&self) {
         self.shared.resend_metadata();

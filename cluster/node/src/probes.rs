@@ -97,6 +97,11 @@ pub(super) fn report(shared: &Shared) -> Report {
     }
 }
 
+/// Returns whether a peer's last probe of this node may have been sent before the node's port was open.
+pub(super) fn may_predate_port(shared: &Shared) -> bool {
+    shared.reachable_ms.get().is_none_or(|since_ms| shared.performer.now_ms() < since_ms + TIMEOUT_MS)
+}
+
 /// Encodes the reply to a probe.
 pub(super) fn answer(shared: &Shared, from: NodeId) -> Bytes {
     let clock = &shared.options.clock;

@@ -95,8 +95,10 @@ impl Cluster {
     /// Describes this node's sickness, unless another problem does.
     pub(crate) fn sickness(&self) -> Option<api::Problem> {
         let view = self.view();
-        let is_own = |problem: &Problem| {
-            problem.is_sickness() && !matches!(problem, Problem::ReadOnly | Problem::Damaged)
+        let is_own = |problem: &Problem| match problem {
+            Problem::ReadOnly | Problem::Damaged => false,
+            Problem::Unreachable => !self.env.cluster.has_just_started(),
+            _ => problem.is_sickness(),
         };
         let problems: Vec<Problem> = view.nodes.get(&view.me)?.problems().filter(is_own).collect();
         let predicates = problems.iter().map(|problem| problem.predicates().0.to_owned());

@@ -66,6 +66,19 @@ fn a_node_that_advertises_a_wrong_address_is_no_copy() {
 }
 
 #[test]
+fn a_node_calls_itself_unreachable_only_once_the_reports_of_its_peers_are_newer_than_its_start() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    let node = &mut cluster.nodes[2];
+    node.terminate();
+
+    let began = Instant::now();
+    node.set("SARSEN_CLUSTER_ADVERTISE", &format!("127.0.0.1:{}", free_port())).start();
+    assert!(node.client.await_condition("sick", true).contains("cannot be reached"));
+    assert!(began.elapsed() >= Duration::from_secs(5), "sick after {:?}", began.elapsed());
+}
+
+#[test]
 fn a_node_at_its_series_limit_is_named_by_all_until_it_has_room() {
     let dir = folder();
     let mut cluster = Cluster::start(dir.path(), 3);
