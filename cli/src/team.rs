@@ -16,10 +16,14 @@ pub fn run(remote: &Remote, namespace: Option<String>) -> anyhow::Result<()> {
     let get = |path| http::get(&remote.url, &scope.path(path), &[]);
     let mut data = get("/api/v1/status/problems")?;
     let namespaces = get("/api/v1/admin/namespaces");
-    anyhow::ensure!(
-        !namespaces.as_ref().is_ok_and(|all| all.as_array().is_some_and(Vec::is_empty)),
-        "there is no such namespace; `sarsen ns list` shows those that exist, and an administrator creates one with `sarsen ns apply`"
-    );
+    if namespaces.as_ref().is_ok_and(|all| all.as_array().is_some_and(Vec::is_empty)) {
+        // The name may come from the credentials, where the user cannot see it.
+        let user: api::User = read(&get("/api/v1/status/user")?)?;
+        anyhow::bail!(
+            "there is no namespace `{}`; `sarsen ns list` shows those that exist, and an administrator creates one with `sarsen ns apply`",
+            user.namespaces.unwrap_or_default().join("` or `")
+        );
+    }
 
     // Reading the settings and measuring the use can fail or take long, so the problems come first.
     if remote.output == Output::Table {

@@ -140,8 +140,8 @@ impl Overview {
     }
 }
 
-/// Describes a problem of the administrators that makes valid credentials fail, without any of its details. A team would
-/// otherwise look for the cause in its own senders.
+/// Describes a problem of the administrators that makes valid requests fail, without any of its details. A team would
+/// otherwise look for the cause in its own senders or queries.
 fn effect_on_teams(problem: &Problem) -> Option<Problem> {
     let cause = match problem.kind {
         ProblemKind::CredentialsDiffer => {
@@ -150,6 +150,8 @@ fn effect_on_teams(problem: &Problem) -> Option<Problem> {
         ProblemKind::IssuerUnreachable => {
             "the keys of an issuer cannot be fetched, so its tokens may get 503"
         }
+        ProblemKind::ColdObjectLost => "a part of the cold tier is lost, so queries of old data may get 503",
+        ProblemKind::ColdFailing => "the cold tier fails, so queries of old data may get 503",
         _ => return None,
     };
     Some(Problem::new(problem.kind, cause, "tell your administrator"))
@@ -192,6 +194,23 @@ impl Facts {
             refused: refusals::losses(self.records.clone()),
             silent: self.silences.iter().filter(|one| !waits(one)).cloned().collect(),
             throttled,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn team_is_told_that_the_cold_tier_fails_but_not_where() {
+        for kind in [ProblemKind::ColdObjectLost, ProblemKind::ColdFailing] {
+            let problem = Problem::new(kind, "cannot read s3://private/a.block", "check s3://private");
+            let mut facts = Facts { problems: vec![problem], records: Vec::new(), silences: Vec::new() };
+            facts.confine(&["team".to_owned()]);
+
+            let shown = serde_json::to_string(&facts.list()).unwrap();
+            assert!(shown.contains(kind.word()) && !shown.contains("private"), "{shown}");
         }
     }
 }

@@ -263,6 +263,21 @@ fn team_gets_the_verdict_as_an_exit_code() {
 }
 
 #[test]
+fn status_names_a_namespace_of_the_credentials_or_the_flag_that_does_not_exist() {
+    let machine = Machine::start("", None);
+    std::fs::write(machine.dir.path().join("tokens/ns.typo.read"), secret("ns.typo.read")).unwrap();
+    assert_eq!(machine.post("admin", "/-/reload", "").status, 200);
+
+    for (token, flags) in [("ns.typo.read", &[][..]), ("admin", &["--namespace", "typo"])] {
+        let mut command = sarsen();
+        command.args(["status", "--url", &machine.node.url]).args(flags);
+        let output = command.env("SARSEN_BEARER_TOKEN", secret(token)).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("there is no namespace `typo`"), "{output:?}");
+    }
+}
+
+#[test]
 fn status_of_one_node_comes_in_one_response() {
     let machine = Machine::start("", None);
     let status = machine.status("read", "node?cluster=true");
