@@ -435,6 +435,15 @@ mod tests {
     }
 
     #[test]
+    fn fullness_names_the_resource_that_is_nearest_to_its_limit() {
+        let of = |disk, series| fullness(&api::Fullness { disk, series });
+        assert_eq!(of(Some(0.79), Some(0.81)), "81% series");
+        assert_eq!(of(Some(0.79), Some(0.6)), "79% disk");
+        assert_eq!(of(None, Some(0.6)), "60% series");
+        assert_eq!(of(None, None), "-");
+    }
+
+    #[test]
     fn repair_hints_and_damage_are_told_in_a_line_each() {
         let told = |cluster: &Value| -> Vec<String> {
             healing(&status(cluster)).into_iter().map(|(key, text)| format!("{key}: {text}")).collect()

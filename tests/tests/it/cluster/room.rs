@@ -27,6 +27,12 @@ fn await_status(node: &Member, what: &str, is_so: impl Fn(&Value) -> bool) -> Va
     })
 }
 
+/// Returns the used share of `resource` on each node.
+fn shares<'a>(status: &'a Value, resource: &'a str) -> impl Iterator<Item = f64> + 'a {
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    nodes.map(move |node| node["fullness"][resource].as_f64().unwrap_or(0.0))
+}
+
 fn plan_drain(asked: &Member, leaving: &Member) -> Value {
     json(asked, &["cluster", "drain", &leaving.address, "--dry-run"])["plan"].take()
 }
@@ -38,13 +44,19 @@ fn full_cluster_warns_before_a_loss_and_is_not_overfilled_by_it() {
     let metrics = ["a", "b", "c", "d"];
     metrics.iter().for_each(|name| write(&cluster.nodes[0], name));
 
-    let is_warned = |status: &Value| status["headroom"]["node"] == "no_room" && status["safety"] == "safe";
-    await_status(&cluster.nodes[0], "a warning", is_warned);
+    // The warning begins before the nodes have reported all of their 2,000 series.
+    let status = await_status(&cluster.nodes[0], "a warning", |status| {
+        status["headroom"]["node"] == "no_room"
+            && status["safety"] == "safe"
+            && shares(status, "series").all(|share| share > 0.72)
+    });
     let printed = sarsen(&cluster.nodes[0], &["status"]).unwrap();
-    assert!(
-        printed.contains("a lost node could not be rebuilt") && printed.contains("% series"),
-        "{printed}"
-    );
+    assert!(printed.contains("a lost node could not be rebuilt"), "{printed}");
+
+    // The table names the fuller resource, and the test has no control over the machine's disk.
+    let is_disk_near = shares(&status, "disk").any(|share| share > 0.7);
+    assert!(printed.contains("% series") || is_disk_near && printed.contains("% disk"), "{printed}");
+
     let plan = plan_drain(&cluster.nodes[0], &cluster.nodes[5]);
     assert!(plan["warnings"].to_string().contains("no room for the series"), "{plan}");
     assert!(plan["fullest"]["share"].as_f64() > Some(0.9), "{plan}");
