@@ -148,14 +148,16 @@ impl Deletions {
             partial: true,
             ..Scope::default()
         };
+        // With rules, a running turn may be about to store the namespace's first alert.
+        let has_no_rules = self.env.cluster.view().details.of(&scope.namespace).rules.is_empty();
         let find = move |reader: &Reader| {
-            Ok::<_, Error>((has_no_alerts(reader)?, delta_helpers(reader, &selectors, range)?))
+            let has_no_alerts = has_no_rules && has_no_alerts(reader)?;
+            Ok::<_, Error>((has_no_alerts, delta_helpers(reader, &selectors, range)?))
         };
         // The series must be deleted even if their helper series cannot be found.
         let (has_no_alerts, (helpers, is_complete)) =
             self.queries.run(lookup, find).await.unwrap_or_default();
-        // A running turn may be about to store the namespace's first alert.
-        if has_no_alerts && self.env.cluster.view().details.of(&scope.namespace).rules.is_empty() {
+        if has_no_alerts {
             // These selectors would double the size of the deletion in the control state.
             alerts.clear();
         }
