@@ -1,7 +1,7 @@
 //! Compares a node that has catalogs with nodes of the previous release in the same cluster.
 
 use super::hostile::metric;
-use super::upgrade::{await_settings, previous_release, send};
+use super::upgrade::{await_settings, previous_release, send, start_release};
 use super::*;
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -111,18 +111,9 @@ fn await_catalogs(client: &Client) {
 fn answers_equal_those_of_the_previous_release() {
     let mut random = Random::announced("catalogs");
     let dir = folder();
-    let mut cluster = Cluster { nodes: Vec::new(), token: "a-token-for-this-test".into() };
-    for number in 0..3 {
-        let peers = Vec::from_iter(cluster.nodes.iter().map(|node| node.address.clone()));
-        let home = dir.path().join(format!("node{number}"));
-        let mut node = Member::new(&home, &repaired_every("1s"), &peers, Some(&cluster.token));
-        node.set("SARSEN_SHARDS", "2")
-            .set("SARSEN_HTTP_DELETE_SERIES", "yes")
-            .set("SARSEN_RETENTION_GRACE", "1s");
-        node.run(Some(previous_release())).start();
-        cluster.nodes.push(node);
-    }
-    cluster.await_safe();
+    let mut two_shards = repaired_every("1s");
+    two_shards.environment.push(("SARSEN_SHARDS", "2".into()));
+    let mut cluster = start_release(dir.path(), &previous_release(), &two_shards);
 
     let clients = cluster.clients();
     let settings = json!({"team": {"retention": "30d"}, "summarized": {"downsample": "6h:forever"}});

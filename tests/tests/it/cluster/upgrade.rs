@@ -243,12 +243,12 @@ fn namespaces_pairs_rules_and_summaries_of_release_0_3_survive_an_upgrade_under_
 }
 
 /// Starts three nodes of the program `old`, with a short grace period.
-fn start_release(dir: &Path, old: &Path) -> Cluster {
+pub(super) fn start_release(dir: &Path, old: &Path, settings: &Settings) -> Cluster {
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
     for number in 0..3 {
         let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
         let home = dir.join(format!("node{number}"));
-        let mut node = Member::new(&home, &repaired_every("1s"), &peers, Some(TOKEN));
+        let mut node = Member::new(&home, settings, &peers, Some(TOKEN));
         node.set("SARSEN_RETENTION_GRACE", "1s").set("SARSEN_HTTP_DELETE_SERIES", "yes");
         node.run(Some(old.to_owned())).start();
         cluster.nodes.push(node);
@@ -259,7 +259,7 @@ fn start_release(dir: &Path, old: &Path) -> Cluster {
 
 fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
     let dir = folder();
-    let mut cluster = start_release(dir.path(), &old);
+    let mut cluster = start_release(dir.path(), &old, &repaired_every("1s"));
     let clients = cluster.clients();
     let settings = json!({
         "history": {"downsample": "30m:forever"},
@@ -345,7 +345,7 @@ fn graphite_sum(client: &Client, start: i64) -> Vec<f64> {
 #[ignore = "needs the previous release"]
 fn features_of_this_release_work_on_the_data_of_the_previous_one_after_an_upgrade_under_load() {
     let dir = folder();
-    let mut cluster = start_release(dir.path(), &previous_release());
+    let mut cluster = start_release(dir.path(), &previous_release(), &repaired_every("1s"));
     let clients = cluster.clients();
 
     // The previous release writes the blocks that later go cold.
