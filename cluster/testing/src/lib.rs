@@ -259,7 +259,7 @@ fn put(rows: &mut Rows, timestamp: i64, value: Value, start: i64) -> bool {
 fn samples(rows: &Rows, range: TimeRange) -> Samples {
     let mut samples = Samples::default();
     let mut starts = Vec::new();
-    for (&t, (value, start)) in rows.iter().filter(|(t, _)| range.contains(**t)) {
+    for (&t, (value, start)) in rows.range(range.min.0..).take_while(|(t, _)| range.contains(**t)) {
         match value {
             Value::Float(v) => {
                 samples.timestamps.push(t);
