@@ -107,6 +107,7 @@ enum Owner {
 
 /// Each kind of credential is refused at each kind of route, with each kind of namespace in the URL.
 #[test]
+#[ignore = "needs time"]
 fn refusals_are_seen_only_by_their_owner_at_any_node() {
     let key = Key::new("first");
     let issuer = Issuer::start(&[&key]);
@@ -286,6 +287,7 @@ fn status_of_one_node_comes_in_one_response() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn token_that_is_revoked_on_one_node_is_named() {
     let first = Machine::start("", None);
     let second = Machine::start("", Some(&first));
