@@ -5,7 +5,7 @@ use super::load::Load;
 use super::server::{Server, System};
 use super::{Bench, Options, Table};
 use crate::process::output_bytes;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use fleet::HOST_SERIES;
 use serde_json::Value;
 use std::io::Write;
@@ -20,6 +20,9 @@ const BATCH: u64 = 2000;
 
 /// Time after the last request in which the server's work still counts.
 const SETTLE: Duration = Duration::from_secs(3);
+
+/// Timeout for the written samples to become visible to queries.
+const VISIBLE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Protocol {
@@ -66,9 +69,12 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             };
             let before = write(0..1)?;
             let after = write(1..1 + scrapes)?;
-            let stored = count(&server)?;
+
+            // VictoriaMetrics answers a write before queries can see its samples.
             let sent = fleet.series * (1 + scrapes);
-            ensure!(stored == sent, "{system:?} stored {stored} of {sent} samples of {protocol:?}");
+            let what = format!("return all {sent} samples of {protocol:?}");
+            server.wait_until(&what, VISIBLE_WAIT_MAX, SETTLE, |server| Ok(count(server)? == sent))?;
+
             let measured = fleet.series * scrapes;
             table.add(&format!("{protocol:?}, samples/CPU-s"), system, measured as f64 / (after - before));
         }
@@ -106,8 +112,8 @@ fn send(server: &Server, protocol: Protocol, scrape: &Scrape, scratch: &Path) ->
 
 /// Returns the number of stored samples, extrapolated from one series of each host.
 fn count(server: &Server) -> Result<u64> {
-    let query = "sum(count_over_time(node_load1%5B1d%5D))";
-    let answer: Value = serde_json::from_str(&server.call("GET", &format!("/api/v1/query?query={query}"))?)?;
+    let path = "/api/v1/query?nocache=1&query=sum(count_over_time(node_load1%5B1d%5D))";
+    let answer: Value = serde_json::from_str(&server.call("GET", path)?)?;
     let count = answer.pointer("/data/result/0/value/1").and_then(Value::as_str);
     Ok(count.with_context(|| format!("no samples: {answer}"))?.parse::<u64>()? * HOST_SERIES)
 }
