@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 
 /// Time before and after the samples in which stored samples are read.
-const WINDOW_MS: i64 = 630_000;
+pub const WINDOW_MS: i64 = 630_000;
 /// Endings of the names of counters.
 const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
 const CADENCES_MAX: usize = 50_000;
@@ -137,8 +137,10 @@ impl<'a> Comparison<'a> {
         };
         let is_senders = |time| self.record.is_senders(target, time);
         let gaps = Gaps::new(&live, &without_markers(rows_of(self.rows, one)), is_counter, self.check)
-            .with_record(&is_senders)
-            .within(|| (self.bound)(one.id, range_of(self.rows, one).max.0));
+            .with_record(&is_senders);
+        // The costlier estimate only covers more samples, so the first pass, which stores none, can do without it.
+        let gaps = if most == Verdict::Missing { gaps.without_interleaved() } else { gaps };
+        let gaps = gaps.within(|| (self.bound)(one.id, range_of(self.rows, one).max.0));
         let scraped = scrapes
             .zip(self.check.wait)
             .map(|(scrapes, wait)| Scraped::new(scrapes, stored, gaps.estimate_ms(), wait));

@@ -9,6 +9,8 @@ const SKEW_MS: i64 = 10_000;
 pub const INTERVAL_MAX_MS: i64 = 300_000;
 /// The longest hole that nodes leave while they fill a series in no order.
 const HOLE_MAX_MS: i64 = 100_000;
+/// Times that differ by at most one of this many parts of a gap count as equal.
+const JITTER_PARTS: i64 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -56,6 +58,8 @@ pub struct Gaps<'a> {
     stored: &'a [(i64, f64)],
     is_counter: bool,
     interval_ms: Option<i64>,
+    /// The interval of the samples that are checked.
+    sent_interval_ms: Option<i64>,
     /// The time within which further samples are expected if the interval is unknown.
     wait_ms: i64,
     check: &'a Check,
@@ -85,6 +89,28 @@ pub fn interval(samples: &[(i64, f64)], alike_min: usize) -> Option<i64> {
     (alike >= alike_min || median >= HOLE_MAX_MS).then_some(median.min(INTERVAL_MAX_MS))
 }
 
+/// Returns the stored samples that show the interval of their series.
+fn regular<'a>(stored: &'a [(i64, f64)], check: &Check) -> &'a [(i64, f64)] {
+    &stored[..stored.partition_point(|(time, _)| *time <= check.regular_until_ms)]
+}
+
+/// Returns the interval of a series with the `regular` samples, which is at most that of the samples that are checked.
+fn series_interval(regular: &[(i64, f64)], sent_interval_ms: Option<i64>) -> Option<i64> {
+    // A single short gap may be a hole that another node is about to fill.
+    interval(regular, 2).into_iter().chain(sent_interval_ms).min()
+}
+
+/// Returns whether two lengths of gaps alternate, of which the longer is no multiple of the shorter. Holes cannot cause
+/// that, so the samples are from two replicas.
+fn alternates(samples: &[(i64, f64); 5]) -> bool {
+    let [a, b, c, d] = std::array::from_fn(|at| samples[at + 1].0.saturating_sub(samples[at].0));
+    let short = a.min(b).max(1);
+    let jitter = short / JITTER_PARTS;
+
+    let rest = a.max(b) % short;
+    (a - c).abs() <= jitter && (b - d).abs() <= jitter && rest.min(short - rest) > jitter
+}
+
 impl<'a> Gaps<'a> {
     /// Prepares to check the samples `sent`. Both lists are sorted, and have no stale markers. The value of a histogram is
     /// its count.
@@ -94,15 +120,45 @@ impl<'a> Gaps<'a> {
         is_counter: bool,
         check: &'a Check,
     ) -> Gaps<'a> {
-        let regular = &stored[..stored.partition_point(|(time, _)| *time <= check.regular_until_ms)];
-        // A single short gap may be a hole that another node is about to fill.
-        let interval_ms = interval(regular, 2).into_iter().chain(interval(sent, 1)).min();
-        Gaps { stored, is_counter, interval_ms, wait_ms: INTERVAL_MAX_MS, check, is_senders: &|_| None }
+        let sent_interval_ms = interval(sent, 1);
+        Gaps {
+            stored,
+            is_counter,
+            interval_ms: series_interval(regular(stored, check), sent_interval_ms),
+            sent_interval_ms,
+            wait_ms: INTERVAL_MAX_MS,
+            check,
+            is_senders: &|_| None,
+        }
     }
 
     /// Keeps the samples that the sender has filled in from covering its other scrapes.
     pub fn with_record(self, is_senders: &'a IsSenders<'a>) -> Gaps<'a> {
         Gaps { is_senders, ..self }
+    }
+
+    /// Estimates the interval without the samples that a second replica has put between those of the first.
+    ///
+    /// Such samples halve the interval. Each gap of the elected replica would then pass for a hole, and filling it would
+    /// keep the series doubled for ever. This looks up every stored sample in the record.
+    pub fn without_interleaved(self) -> Gaps<'a> {
+        let samples = regular(self.stored, self.check);
+        let own = Vec::from_iter(samples.iter().map(|(time, _)| (self.is_senders)(*time) == Some(true)));
+        let is_interleaved = |at: usize| {
+            let is_single_fill = at >= 1 && own[at - 1..].starts_with(&[false, true, false]);
+            is_single_fill || at >= 2 && samples[at - 2..].first_chunk().is_some_and(alternates)
+        };
+
+        // The pattern fits the samples of both replicas, so the successor of an omitted sample stays.
+        let mut kept = Vec::new();
+        let mut is_omitted = false;
+        for (at, sample) in samples.iter().enumerate() {
+            is_omitted = !is_omitted && is_interleaved(at);
+            if !is_omitted {
+                kept.push(*sample);
+            }
+        }
+        Gaps { interval_ms: self.interval_ms.max(series_interval(&kept, self.sent_interval_ms)), ..self }
     }
 
     /// Shortens the wait for a series of unknown interval, if `bound` knows a time that the interval does not exceed.

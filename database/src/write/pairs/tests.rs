@@ -1,5 +1,6 @@
 //! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
 
+use super::compare::WINDOW_MS;
 use super::gaps::{Check, Gaps, Verdict};
 use super::record::Record;
 use super::scrapes::{Scraped, Scrapes, Wait};
@@ -12,8 +13,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::state::{Cluster, Command, CommandRequest, Profile, State};
 use disk::Rng;
 use model::{SeriesId, SeriesKey, TimeRange};
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 const GROUP: &str = "group";
@@ -135,7 +135,7 @@ impl Database {
         let record = Record::new(standby.progress().scrapes(), SeriesKey::of_cluster(1), group, replica);
         let target = [None, Some(INSTANCES[*series])];
         let is_senders = |time| record.is_senders(target, time);
-        let gaps = Gaps::new(&stored, samples, true, check).with_record(&is_senders);
+        let gaps = Gaps::new(&stored, samples, true, check).with_record(&is_senders).without_interleaved();
 
         let is_missing = |(time, value): &(i64, f64)| gaps.judge(*time, *value) == Verdict::Missing;
         let missing = Vec::from_iter(samples.iter().copied().filter(is_missing));
@@ -565,7 +565,57 @@ fn series_belongs_to_the_target_with_the_most_equal_labels() {
 fn frequent_holes_are_not_taken_for_the_interval() {
     let stored = timeline("1 11 1 11 11 1");
     let check = Check { complete_ms: i64::MAX, ..Check::FINAL };
-    assert_eq!(Gaps::new(&stored, &[], false, &check).judge(60_000, 1.0), Verdict::Missing);
+    let gaps = Gaps::new(&stored, &[], false, &check).without_interleaved();
+    assert_eq!(gaps.judge(60_000, 1.0), Verdict::Missing);
+}
+
+/// Returns the time of the last sample that a standby adds in 40 minutes of a healthy pair.
+///
+/// The series has the samples `earlier` before the time 0. The standby scrapes `offset_ms` after the elected replica.
+fn last_fill_ms(earlier: &[i64], interval_ms: i64, offset_ms: i64, has_record: bool) -> Option<i64> {
+    let check = Check { complete_ms: i64::MAX, ..Check::FINAL };
+    let mut stored = BTreeSet::from_iter(earlier.iter().copied());
+    let mut filled = BTreeSet::new();
+
+    for scrape_ms in (0..2_400_000).step_by(interval_ms as usize) {
+        stored.extend([scrape_ms, scrape_ms + interval_ms]);
+        let time = scrape_ms + offset_ms;
+        let window = Vec::from_iter(stored.range(time - WINDOW_MS..).map(|time| (*time, 1.0)));
+        let is_senders = |time| (has_record && filled.contains(&time)).then_some(true);
+        let gaps = Gaps::new(&window, &[], false, &check).with_record(&is_senders).without_interleaved();
+
+        if gaps.judge(time, 1.0) == Verdict::Missing {
+            stored.insert(time);
+            filled.insert(time);
+        }
+    }
+    filled.last().copied()
+}
+
+#[test]
+fn a_series_does_not_stay_doubled() {
+    for interval_ms in [15_000, 60_000, 120_000] {
+        for percent in 1..100 {
+            let offset_ms = interval_ms * percent / 100;
+            let scrapes = |step_ms: i64| Vec::from_iter((1..=WINDOW_MS / step_ms).map(|n| -n * step_ms));
+            let both = scrapes(interval_ms).into_iter().flat_map(|time| [time, time + offset_ms]).collect();
+
+            // Only the record tells the replicas apart if one gap is about a multiple of the other.
+            let needs_record =
+                [20, 25, 33, 50].iter().any(|part| percent.min(100 - percent).abs_diff(*part) <= 1);
+
+            // Both replicas were stored, or the interval was shorter.
+            for earlier in [both, scrapes(interval_ms / 2), scrapes(interval_ms / 4)] {
+                for has_record in [true, needs_record] {
+                    let last_ms = last_fill_ms(&earlier, interval_ms, offset_ms, has_record);
+                    assert!(
+                        last_ms <= Some(2 * WINDOW_MS),
+                        "filled until {last_ms:?}: every {interval_ms} ms, {offset_ms} ms later, record {has_record}"
+                    );
+                }
+            }
+        }
+    }
 }
 
 #[test]
