@@ -77,9 +77,9 @@ pub(super) struct Report {
     /// The number of the latest deletion, none of whose samples are in the offers.
     #[prost(sint64, tag = "5")]
     pub deleted: i64,
-    /// Whether it may be about to get a stub.
+    /// Whether it may get a stub, because it is creating one, or because a crash would bring back a dropped one.
     #[prost(bool, tag = "6")]
-    pub is_creating: bool,
+    pub may_get_stub: bool,
 }
 
 /// A [`SealedBlock`].
@@ -199,6 +199,10 @@ impl Tier {
         let stubs = engine.stubs_of(shard);
         listed.retain(|block| block.range.overlaps(&period.range()) && engine.deleted() == deleted);
 
+        // Read after the stubs, so that a stub that is dropped meanwhile is in one of the two lists.
+        let dropped = engine.objects_of_dropped_stubs();
+        let may_appear = |key| creating == Some(key) || dropped.iter().any(|object| object.key == key);
+
         let offer = |block: &SealedBlock| match stubs.iter().find(|stub| stub.id == block.id) {
             Some(stub) => Some(Offer::new(block, Some(stub.cold.object.key))),
             None => local.iter().any(|meta| meta.id == block.id).then(|| Offer::new(block, None)),
@@ -215,7 +219,7 @@ impl Tier {
             has_damage: was_damaged || is_damaged(),
             offers: listed.iter().filter_map(offer).collect(),
             deleted,
-            is_creating: period.objects.iter().any(|object| creating == Some(object.key.get())),
+            may_get_stub: period.objects.iter().any(|object| may_appear(object.key.get())),
         })
     }
 }

@@ -139,7 +139,7 @@ impl Pass<'_> {
         let (reports, are_all) = self.reports(entry)?;
         plant!(DeleteObjectInUse, return self.advance(entry, stage));
         let is_unused =
-            |report: &Report| report.stubs.is_empty() && !report.is_creating && !report.has_damage;
+            |report: &Report| report.stubs.is_empty() && !report.may_get_stub && !report.has_damage;
         if are_all && reports.values().all(is_unused) {
             self.advance(entry, stage)?;
         }

@@ -17,6 +17,7 @@
 
 use super::flush::Maintenance;
 use crate::block::catalog::Catalog;
+use crate::block::cold::Object;
 use crate::directory::{Directory, if_room};
 use crate::engine::damage::contents::Contents;
 use crate::engine::damage::quarantine;
@@ -53,17 +54,23 @@ struct Obsolete {
     disposal: Disposal,
     /// For a catalog, the ids of the blocks whose labels it has.
     block_ids: Vec<u128>,
+    /// For a stub, its object.
+    object: Option<Object>,
     /// Whether it was already obsolete when the current sweep began.
     is_marked: bool,
 }
 
 impl From<Disposal> for Obsolete {
     fn from(disposal: Disposal) -> Obsolete {
-        Obsolete { disposal, block_ids: Vec::new(), is_marked: false }
+        Obsolete { disposal, block_ids: Vec::new(), object: None, is_marked: false }
     }
 }
 
 impl Obsolete {
+    fn block(block: &block::Reader, disposal: Disposal) -> Obsolete {
+        Obsolete { object: block.meta().cold.map(|cold| cold.object), ..disposal.into() }
+    }
+
     fn catalog(block_ids: Vec<u128>) -> Obsolete {
         Obsolete { block_ids, ..Disposal::Discard.into() }
     }
@@ -172,7 +179,7 @@ impl BlockStore {
     /// Schedules the deletion of blocks that never entered a shard's list.
     pub fn discard<'a>(&self, blocks: impl IntoIterator<Item = &'a Arc<block::Reader>>) {
         for block in blocks {
-            self.dispose(&block.meta().path, Disposal::Discard);
+            self.obsolete.lock().insert(block.meta().path.clone(), Obsolete::block(block, Disposal::Discard));
         }
     }
 
@@ -190,6 +197,11 @@ impl BlockStore {
             ids.extend(&file.block_ids);
         }
         ids
+    }
+
+    /// Returns the objects of the stubs that no shard lists, but whose files are not durably removed.
+    pub fn obsolete_objects(&self) -> Vec<Object> {
+        self.obsolete.lock().values().filter_map(|file| file.object).collect()
     }
 
     pub fn begin_catalog<'a>(&'a self, block_ids: &'a [u128]) -> Cataloging<'a> {
@@ -262,7 +274,7 @@ impl BlockStore {
         }?;
         for block in removed {
             block.detach();
-            obsolete.insert(block.meta().path.clone(), disposal.into());
+            obsolete.insert(block.meta().path.clone(), Obsolete::block(&block, disposal));
         }
         Some(done)
     }

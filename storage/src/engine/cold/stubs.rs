@@ -62,6 +62,11 @@ impl Engine {
         self.shard(shard).into_iter().flat_map(ShardStore::blocks).filter_map(describe).collect()
     }
 
+    /// Returns the objects of the dropped stubs that a crash would bring back, because their files wait for maintenance.
+    pub fn objects_of_dropped_stubs(&self) -> Vec<Object> {
+        self.blocks.obsolete_objects()
+    }
+
     /// Returns the blocks of a shard that are no stubs.
     pub fn local_blocks_of(&self, shard: Shard) -> Vec<Meta> {
         let blocks = self.shard(shard).into_iter().flat_map(ShardStore::blocks);

@@ -41,8 +41,10 @@ fn no_crash_loses_a_sample_or_undoes_a_deletion() {
 
     for stub in engine.stubs() {
         assert!(engine.thaw(stub.cold.object, &mut || true).unwrap());
+        assert!(engine.objects_of_dropped_stubs().contains(&stub.cold.object));
     }
     engine.maintain().unwrap();
+    assert_eq!(engine.objects_of_dropped_stubs(), []);
 
     let journal = vfs.journal();
     let states = journal.states(&Exploration { subsets_max: 16, samples: 8, seed: 1 });
