@@ -1,6 +1,6 @@
 //! Timestamp limits for writes. Only the coordinating node applies them, so replicas with different clocks agree.
 
-use model::{Batch, RejectReason, Rejection};
+use model::{Batch, BatchSeries, RejectReason, Rejection};
 use std::sync::Arc;
 
 /// The inclusive range of accepted timestamps.
@@ -44,13 +44,21 @@ impl Bounds {
         min > max || (self.judge(min).is_none() && self.judge(max).is_none())
     }
 
-    /// Removes the out-of-bounds rows of the `wanted` series.
+    /// Removes the out-of-bounds rows of the `wanted` series. If there are any, the other series lose all their rows.
     pub(super) fn clip(&self, batch: &Arc<Batch>, wanted: impl Iterator<Item = u32>) -> Clipped {
         if self.contain(batch) {
             return Clipped { batch: batch.clone(), rejected: Vec::new() };
         }
         let (bytes, prefix) = (batch.bytes.clone(), batch.prefix.clone());
-        let mut kept = Batch { bytes, prefix, series: batch.series.clone(), ..Batch::default() };
+        let without_rows = |series: &BatchSeries| BatchSeries {
+            floats_at: 0,
+            floats_len: 0,
+            histograms_at: 0,
+            histograms_len: 0,
+            ..*series
+        };
+        let series = batch.series.iter().map(without_rows).collect();
+        let mut kept = Batch { bytes, prefix, series, ..Batch::default() };
         let mut rejected: Vec<Rejection> = Vec::new();
         for index in wanted {
             let series = &batch.series[index as usize];

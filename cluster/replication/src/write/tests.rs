@@ -324,6 +324,15 @@ fn a_node_that_is_known_to_be_removed_gives_nobody_rows_although_the_placement_i
 }
 
 #[test]
+fn clipped_batch_has_no_series_that_points_to_removed_rows() {
+    let rows =
+        batch(&[(labels("up", &[]), vec![(5, 5.0), (50, 50.0)]), (labels("down", &[]), vec![(60, 1.0)])]);
+    let clipped = Bounds { oldest: 10, newest: 100 }.clip(&rows, [0].into_iter()).batch;
+    let times = Vec::from_iter(clipped.series.iter().map(|series| &clipped.timestamps[series.floats()]));
+    assert_eq!(times, [&[50][..], &[]]);
+}
+
+#[test]
 fn what_is_out_of_bounds_reaches_nobody() {
     let mut cluster = Cluster::new(3, 3);
     let (up, down) = (labels("up", &[]), labels("down", &[]));
