@@ -3,10 +3,13 @@
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
 use super::excuse::Excuse;
-use super::reference::{Fate, Key, Namespace, SECOND};
+use super::reference::{DAY, Fate, Key, Namespace, SECOND};
 use crate::outside::COLD;
 use cluster_core::backups::{Job, Stage, Task};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// An upper bound of the time by which a wrong clock is ahead.
+const CLOCK_ERROR_MAX: i64 = 100 * 365 * DAY;
 
 fn location() -> Option<String> {
     Some("s3://bucket/backups".to_owned())
@@ -270,6 +273,15 @@ impl Driver {
         let restored = self.existing();
         let mut optional = saved.optional.clone();
         optional.retain(|ns| existing.contains(ns) || !restored.contains(ns));
+        // A clock that is ahead makes samples look expired, and the restore reports them as that.
+        let is_misled = self.circumstances(began).may_hide && job.totals.expired_samples > 0;
+        if !self.is_binding(Excuse::WrongClock.when(is_misled)) {
+            for (ns, saved) in &mut saved.namespaces {
+                let settings = &self.model(ns).settings;
+                saved.revise(|key, _| !settings.iter().any(|one| one.hides(key, now + CLOCK_ERROR_MAX)));
+            }
+        }
+
         for (ns, saved) in &saved.namespaces {
             let found = self.model(ns).settings.last().cloned();
             let is_saved = found.as_ref().is_some_and(|found| {
