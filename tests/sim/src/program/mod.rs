@@ -91,7 +91,9 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
     (bootstrap.piece_bytes, bootstrap.forget_after_ms) = (model::BLOCK_PAGE, PATIENCE_MS);
     if swarm.has_small_frames() {
         // The parts of a write are sent in turn, and a restore must fit its batches into the write timeout.
-        bounds.frame_bytes_max = if out.env.outside.is_some() { 4 << 10 } else { 512 };
+        // A batch takes all summaries of a series, so frames grow with the delay of the network.
+        let kibibytes = 4 * (swarm.network.delay_most_ms as usize / 20).max(1);
+        bounds.frame_bytes_max = if out.env.outside.is_some() { kibibytes << 10 } else { 512 };
     }
     bootstrap.forget_soon_ms = READ_TIMEOUT.as_millis() as u64;
     swarm.capacities.apply(&mut options);
