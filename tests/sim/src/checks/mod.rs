@@ -35,6 +35,11 @@ pub fn has_only_gaps_of_lost_disks(world: &World) -> bool {
 
 /// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
 pub fn unequal(world: &World) -> Option<String> {
+    unequal_outside(world, None)
+}
+
+/// Like [`unequal`], without the rows in `skipped`.
+pub fn unequal_outside(world: &World, skipped: Option<TimeRange>) -> Option<String> {
     if world.coming() > 0 {
         return Some(format!("{} nodes have not started yet", world.coming()));
     }
@@ -97,6 +102,15 @@ pub fn unequal(world: &World) -> Option<String> {
     // Nodes remove expired samples at different times, and do not repair those that are about to expire.
     let expiring = view.retention_ms().map_or(i64::MIN, |ms| first.clock().now().0 - ms + EXPIRING_MS);
     let visible = TimeRange::new(expiring.min(view.details.held_from().unwrap_or(i64::MAX)), i64::MAX);
+    let compared = match skipped {
+        Some(skipped) => {
+            vec![
+                TimeRange::new(visible.min.0, skipped.min.0 - 1),
+                TimeRange::new(skipped.max.0 + 1, i64::MAX),
+            ]
+        }
+        None => vec![visible],
+    };
     let copies = nodes.min(usize::from(view.replication_factor));
     for (_, process) in &processes {
         let jobs = process.view().into_iter().flat_map(|view| &view.jobs);
@@ -123,7 +137,7 @@ pub fn unequal(world: &World) -> Option<String> {
             if engine.damage().iter().any(|damage| damage.shard == shard) {
                 return Some(format!("shard {number} is damaged on {machine}"));
             }
-            match engine.digest(shard, visible) {
+            match compared.iter().map(|range| engine.digest(shard, *range)).sum::<Result<Digest, _>>() {
                 Err(e) => return Some(format!("shard {number} on {machine}: {e}")),
                 Ok(digest) => {
                     let (other, expected) = *first.get_or_insert((*machine, digest));

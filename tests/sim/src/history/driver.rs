@@ -8,7 +8,7 @@ use super::script::{Cluster, Script, Step, settings};
 use super::writes::{Pods, Sender};
 use super::{Effects, Finding, Problem, Verdicts};
 use crate::Report;
-use crate::checks::{Check, unequal};
+use crate::checks::{Check, unequal, unequal_outside};
 use crate::faults::Action;
 use crate::machine::EPOCH_MS;
 use crate::network::Machine;
@@ -18,6 +18,7 @@ use crate::swarm::{DiskWeather, NetworkWeather, Swarm};
 use crate::world::World;
 use cluster_control::ControlError;
 use cluster_core::view::View;
+use model::TimeRange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -351,11 +352,15 @@ impl Driver {
         self.put_back(i64::MAX);
         self.faults_end_ms = self.world.env.schedule.now_ms();
         self.await_that(|driver| driver.senders.iter().all(Sender::is_idle));
-        self.senders.clear();
+        self.remove_senders();
         self.ordinary_since = self.now();
         self.await_jobs();
         if !self.await_that(|driver| unequal(&driver.world).is_none()) && self.is_running() {
-            self.world.env.violated(Check::Convergence, unequal(&self.world).unwrap_or_default());
+            // Rules go on writing. A replica that refuses their series at its limit always lacks the newest samples.
+            let newest = TimeRange::new(self.now() - MINUTE, self.now());
+            if let Some(difference) = unequal_outside(&self.world, Some(newest)) {
+                self.world.env.violated(Check::Convergence, difference);
+            }
         }
         self.settle();
     }

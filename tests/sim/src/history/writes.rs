@@ -20,6 +20,8 @@ use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 /// Time after which the samples of a standby have filled the gaps of the elected replica.
 const FAILOVER: i64 = MINUTE;
+/// Time after which a standby's last samples are stored if no replica sends any more.
+const HOLD: i64 = 320 * SECOND + FAILOVER;
 /// Time after a disturbance from which a standby's samples are sure to reach a node that compares them.
 const PAIR_RECOVERY: i64 = 30 * SECOND;
 /// Time for which a namespace can save up its rate, in seconds.
@@ -417,8 +419,32 @@ impl Driver {
     pub fn toggle_sender(&mut self, ns: String, replica: Option<char>) {
         match self.sender(&ns, replica) {
             Some(sender) => sender.is_scraping ^= true,
-            None => self.senders.push(Sender::new(ns, replica, None)),
+            None => self.senders.push(Sender::new(ns.clone(), replica, None)),
         }
+        self.note_silent_pair(&ns);
+    }
+
+    /// Removes all senders, which must be idle.
+    pub fn remove_senders(&mut self) {
+        for sender in std::mem::take(&mut self.senders) {
+            self.note_silent_pair(&sender.ns);
+        }
+    }
+
+    /// Postpones the promises of the last scrapes if no replica scrapes. A failover needs a standby that is 10 s ahead.
+    fn note_silent_pair(&mut self, ns: &str) {
+        if self.senders.iter().any(|sender| sender.replica.is_some() && sender.writes_to(ns)) {
+            return;
+        }
+
+        let now = self.now();
+        let recent = now + FAILOVER - 3 * SCRAPE..=now + FAILOVER;
+        self.model(ns).revise(|_, promise| {
+            if promise.problem == Problem::PairLeavesGap && recent.contains(&promise.since) {
+                promise.since = now + HOLD;
+            }
+            true
+        });
     }
 
     pub fn start_pods(&mut self, ns: String, pods: Pods) {
