@@ -392,7 +392,9 @@ impl Driver {
                 self.follow_jobs();
             }
             self.follow_cold();
-            if self.world.processes().any(|(_, process)| process.clock().doubt().is_some()) {
+            // A node that is leaving still answers requests.
+            let mut processes = self.world.slots.iter().filter_map(|slot| slot.process.as_ref());
+            if processes.any(|process| process.clock().doubt().is_some()) {
                 self.doubted_at = self.now();
             }
             if self.world.env.schedule.now_ms() <= self.faults_end_ms || self.is_moving() {
