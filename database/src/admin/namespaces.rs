@@ -164,10 +164,20 @@ impl Namespaces {
                     .is_some_and(|one| one.tenant.former.lock().last().is_some_and(is_former))
             };
             let loses_wanted_times = doubt.is_some() || loss.lost_to >= Some(new.oldest);
+            let explain = |why: &str| {
+                format!("namespace `{name}`: {why}. It would lose {}", survey::describe(name, loss))
+            };
+
+            // The horizon outlasts `downsample=off`, and has not summarized the samples that were restored since.
+            let revives_horizon = before.downsample.is_empty() && new.is_downsampled();
+            let is_behind_horizon = loss.lost_from.is_some_and(|time| time <= new.tiers.horizon);
+            if revives_horizon && is_behind_horizon && loses_wanted_times && !is_undo() {
+                return Err(Error::Conflict(explain(
+                    "the horizon of the former tiers would hide samples; remove it with `sarsen ns purge` first",
+                )));
+            }
+
             if loses_wanted_times && loss.summaries > 0 && !is_undo() {
-                let explain = |why: &str| {
-                    format!("namespace `{name}`: {why}. It would lose {}", survey::describe(name, loss))
-                };
                 tiers::check_change(&before.downsample, &after.downsample)
                     .map_err(|why| Error::Invalid(explain(&why)))?;
                 if answer.applied

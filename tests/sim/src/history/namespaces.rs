@@ -204,7 +204,10 @@ impl Driver {
         let began = self.now();
         let old = self.model(ns).settings.last().cloned();
         let template = settings_in(&self.view, "default").expect("BUG: there is no default namespace");
-        let new = old.clone().unwrap_or(template).with(&changes);
+        let mut new = old.clone().unwrap_or(template);
+        // After `downsample=off`, the horizon waits for its removal, and returns with any tiers.
+        new.horizon = new.horizon.max(self.view.details.of(ns).horizon.unwrap_or(i64::MIN));
+        let new = new.with(&changes);
         let wanted = database::Wanted::from([(ns.to_owned(), changes)]);
         let apply = |dry_run| {
             let wanted = wanted.clone();

@@ -17,6 +17,8 @@ pub struct Namespace {
     pub samples: BTreeMap<Key, Sample>,
     /// The time that the preview of the last change has named as lost.
     pub announced: Option<RangeInclusive<i64>>,
+    /// The newest tiers that the namespace has had.
+    last_tiers: BTreeMap<i64, i64>,
     /// The times at which both replicas of a pair may be stored.
     pub overlaps: Vec<RangeInclusive<i64>>,
 }
@@ -140,6 +142,11 @@ impl Namespace {
         self.age(now);
         let old = self.settings.last().unwrap_or(&new).clone();
         let announced = self.announced.clone().filter(|_| summarizer == Problem::WrongSummary);
+        let is_undo_of_off = old.tiers.is_empty() && new.tiers == self.last_tiers;
+        if !new.tiers.is_empty() {
+            self.last_tiers = new.tiers.clone();
+        }
+
         self.revise(|key, promise| {
             let was_visible = promise.is_visible(key, &old, now);
             let forms = new.forms(key, now);
@@ -149,6 +156,10 @@ impl Namespace {
             let is_announced =
                 |times: &RangeInclusive<i64>| *times.start() <= stored_until && key.1 <= *times.end();
             if key.1 <= new.horizon && promise.forms.contains_key(&RAW) {
+                // An undo brings back a horizon that has not summarized the samples that were restored since.
+                if is_undo_of_off && announced.as_ref().is_some_and(is_announced) {
+                    return false;
+                }
                 promise.forms = forms;
                 promise.blame(summarizer);
             } else if promise.is_visible(key, &new, now) {
