@@ -86,14 +86,16 @@ impl Pass<'_> {
         }
     }
 
-    /// Drops the stubs whose objects the cluster has deleted, in a copy that does not count. Such a copy is not asked
-    /// before a deletion, and may become a replica again.
+    /// Drops the stubs whose objects the cluster has deleted or discarded, in a copy that does not count. Such a copy is
+    /// not asked before a deletion, and may become a replica again. An unreadable stub would keep it from being filled.
     pub fn drop_outdated_stubs(&mut self, shard: Shard) -> Result<()> {
         let is_outdated = |view: &View, name: Object| {
             let Some(cold) = &view.details.cold else { return false };
-            view.holding(shard) != Holding::Held
-                && cold.stores.iter().any(|store| store.is_own && store.owner.get() == name.owner)
-                && cold.find(shard, name.key).is_none_or(|(_, period, _)| period.stage() == Stage::Deleting)
+            let found = cold.find(shard, name.key);
+            let is_own = cold.stores.iter().any(|store| store.is_own && store.owner.get() == name.owner);
+            let is_deleted = is_own && found.is_none_or(|(_, period, _)| period.stage() == Stage::Deleting);
+            let is_discarded = found.is_some_and(|(.., object)| object.is_discarded);
+            view.holding(shard) != Holding::Held && (is_deleted || is_discarded)
         };
 
         for name in self.stubs(shard).values().map(|stub| stub.cold.object) {
