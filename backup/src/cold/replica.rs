@@ -52,6 +52,8 @@ impl Pass<'_> {
     }
 
     pub fn follow_catalogue(&mut self, shard: Shard) {
+        self.attempt(|pass| Ok(pass.tier.engine().drop_duplicate_stubs(shard)?));
+
         let view = self.view();
         let mut stubs = self.stubs(shard);
         for entry in Entry::all(&view, shard) {

@@ -1,4 +1,4 @@
-//! Finds missing and corrupt objects, and drops their stubs.
+//! Finds missing and corrupt objects, and drops the stubs that are lost or needless.
 
 use super::stubs::stub_of;
 use super::walk::walk;
@@ -8,7 +8,9 @@ use crate::engine::Engine;
 use crate::engine::blocks::compact::{Input, Merge};
 use crate::engine::blocks::store::Disposal;
 use crate::shard::{Change, ShardStore};
-use model::{Digest, DigestKey, Error, Samples, SeriesId};
+use model::{Digest, DigestKey, Error, Samples, SeriesId, Shard};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::slice::from_ref;
 use std::sync::Arc;
 
@@ -80,6 +82,22 @@ impl Engine {
     pub fn discard_stub(&self, object: Object) -> Result<bool, Error> {
         let shard = self.shard(object.shard)?;
         Ok(stub_of(shard, object).is_none_or(|stub| self.remove_stub(shard, &stub, &[])))
+    }
+
+    /// Drops each stub that equals another one. A crash between the rewrite of a stub and its removal leaves two.
+    pub fn drop_duplicate_stubs(&self, shard: Shard) -> Result<(), Error> {
+        let shard = self.shard(shard)?;
+        let mut kept = BTreeMap::new();
+
+        // With pending deletions, the digest of a stub is not that of its samples.
+        for stub in shard.blocks().into_iter().filter(|block| block.deletions().is_empty()) {
+            let Some((cold, digest)) = stub.meta().cold.zip(stub.meta().digest) else { continue };
+            match kept.entry((cold.object.key, digest.0)) {
+                Entry::Vacant(entry) => _ = entry.insert(stub),
+                Entry::Occupied(entry) => _ = self.remove_stub(shard, &stub, from_ref(entry.get())),
+            }
+        }
+        Ok(())
     }
 
     /// Returns `false` and changes nothing unless the shard still has the stub and the `needed` blocks.

@@ -12,6 +12,14 @@ fn fill(engine: &Engine) {
     engine.flush_all().unwrap();
 }
 
+/// Opens the files that a crash has left. New blocks get other ids than before it.
+fn reopen(vfs: &CrashVfs, bucket: &Arc<Bucket>) -> Arc<Engine> {
+    let mut world = world(vfs);
+    let random = world.options.random.clone();
+    world.options.random = Arc::new(move || !random());
+    connect(&world, bucket)
+}
+
 #[test]
 fn no_crash_loses_a_sample_or_undoes_a_deletion() {
     let vfs = CrashVfs::new();
@@ -50,11 +58,7 @@ fn no_crash_loses_a_sample_or_undoes_a_deletion() {
     let states = journal.states(&Exploration { subsets_max: 16, samples: 8, seed: 1 });
     let mut count = 0;
     for crash in CrashShare::from_env().select(states.filter(|crash| crash.after >= start)) {
-        let mut world = world(&crash.vfs);
-        let random = world.options.random.clone();
-        world.options.random = Arc::new(move || !random());
-        let engine = connect(&world, &bucket);
-
+        let engine = reopen(&crash.vfs, &bucket);
         let mut found = read_all(&engine);
         found.remove(&labels("late", 0));
         let is_right = crash.after < deleted && found == before || crash.after >= deleting && found == after;
@@ -62,6 +66,34 @@ fn no_crash_loses_a_sample_or_undoes_a_deletion() {
         count += 1;
     }
     assert!(count > 5, "only {count} states");
+}
+
+#[test]
+fn stub_that_a_crash_has_doubled_can_be_exported_and_is_dropped() {
+    let vfs = CrashVfs::new();
+    let bucket = Arc::<Bucket>::default();
+    let engine = connect(&world(&vfs), &bucket);
+    fill(&engine);
+    bucket.take_all(&engine);
+    engine.maintain().unwrap();
+    delete_metric(&engine, 1, "gone").unwrap();
+    let deleted = vfs.operations();
+    engine.clean(&mut || true).unwrap();
+    let (expected, count) = (read_all(&engine), engine.stubs().len());
+
+    let journal = vfs.journal();
+    let states = journal.states(&Exploration { subsets_max: 1, samples: 0, seed: 1 });
+    let mut reopened = states.filter(|crash| crash.after >= deleted).map(|crash| reopen(&crash.vfs, &bucket));
+    let engine = reopened.find(|engine| engine.stubs().len() > count).expect("no crash doubles a stub");
+
+    engine.clean(&mut || true).unwrap();
+    for stub in engine.stubs() {
+        engine.export_stub(&stub, "/data".as_ref(), &mut || true).unwrap();
+    }
+    for shard in [Shard(0), Shard(1)] {
+        engine.drop_duplicate_stubs(shard).unwrap();
+    }
+    assert_eq!((read_all(&engine), engine.stubs().len()), (expected, count));
 }
 
 #[test]
