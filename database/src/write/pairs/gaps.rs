@@ -100,8 +100,8 @@ fn series_interval(regular: &[(i64, f64)], sent_interval_ms: Option<i64>) -> Opt
     interval(regular, 2).into_iter().chain(sent_interval_ms).min()
 }
 
-/// Returns whether two lengths of gaps alternate, of which the longer is no multiple of the shorter. Holes cannot cause
-/// that, so the samples are from two replicas.
+/// Returns whether two lengths of gaps alternate, of which the longer is no multiple of the shorter. That is the
+/// pattern of two replicas with different offsets.
 fn alternates(samples: &[(i64, f64); 5]) -> bool {
     let [a, b, c, d] = std::array::from_fn(|at| samples[at + 1].0.saturating_sub(samples[at].0));
     let short = a.min(b).max(1);
