@@ -81,8 +81,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<Option<Meta>, Error> {
         let object = stub.cold.object;
-        let found = self.shard(object.shard)?.blocks().into_iter().find(|block| block.meta().id == stub.id);
-        let block = found.ok_or(Error::Busy(Busy::Maintenance))?;
+        let block = self.find_block(object.shard, stub.id)?.ok_or(Error::Busy(Busy::Maintenance))?;
 
         let header = Header { shard: object.shard, range: stub.range, level: 0, id: (self.options.random)() };
         let mut builder = Builder::new(&*self.dir.vfs, folder, header, block.digest_interval_ms())?;

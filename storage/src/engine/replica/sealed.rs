@@ -44,7 +44,11 @@ impl Imports {
 }
 
 impl Engine {
-    fn find_block(&self, shard: Shard, id: u128) -> Result<Option<Arc<block::Reader>>, Error> {
+    pub(in crate::engine) fn find_block(
+        &self,
+        shard: Shard,
+        id: u128,
+    ) -> Result<Option<Arc<block::Reader>>, Error> {
         let state = self.shard(shard)?.state.lock();
         Ok(state.blocks.iter().find(|block| block.meta().id == id).cloned())
     }
