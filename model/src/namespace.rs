@@ -12,6 +12,7 @@
 use crate::labels::{self, Iter};
 use crate::{Labels, MatchOp, Matcher};
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 /// The namespace that always exists. Its series have no [`LABEL`].
 pub const DEFAULT: &str = "default";
@@ -77,7 +78,10 @@ pub const TENANT_LABEL: &str = "__tenant_id__";
 
 /// Returns the matcher for the series of all namespaces.
 pub fn any() -> Matcher {
-    Matcher::new(LABEL, MatchOp::Matches, ".*").expect("BUG: the regex is invalid")
+    // Background loops ask for it every second, and clones share the compiled expression.
+    static ANY: LazyLock<Matcher> =
+        LazyLock::new(|| Matcher::new(LABEL, MatchOp::Matches, ".*").expect("BUG: the regex is invalid"));
+    ANY.clone()
 }
 
 /// Returns whether `selector` has a matcher for [`LABEL`].
