@@ -254,7 +254,7 @@ fn is_zero(bytes: &mut impl Bytes, mut from: u64, limit: u64) -> Result<bool, Er
         if within.is_empty() {
             break;
         }
-        if within.iter().any(|&b| b != 0) {
+        if !all_zero(within) {
             return Ok(false);
         }
         from += within.len() as u64;
@@ -271,12 +271,20 @@ pub(super) fn used(bytes: &mut impl Bytes, from: u64, limit: u64) -> Result<u64,
             break;
         }
         let within = usize::try_from(limit - offset).map_or(held, |most| held.get(..most).unwrap_or(held));
-        if let Some(last) = within.iter().rposition(|&b| b != 0) {
+        if !all_zero(within)
+            && let Some(last) = within.iter().rposition(|&b| b != 0)
+        {
             used = offset + last as u64 + 1;
         }
         offset += within.len() as u64;
     }
     Ok(used)
+}
+
+/// Returns whether all bytes are zero. Compares whole pages, because every start reads a segment's preallocated space.
+fn all_zero(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; PAGE_BYTES as usize] = [0; _];
+    bytes.chunks(ZEROS.len()).all(|page| ZEROS.starts_with(page))
 }
 
 /// Reads frames from the first `limit` bytes of a segment.
