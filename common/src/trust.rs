@@ -7,6 +7,7 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
@@ -26,7 +27,8 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
 /// Returns the cryptographic algorithms for TLS.
 #[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
 pub fn provider() -> CryptoProvider {
-    crypto::ring::default_provider()
+    // rustls prefers P-384, for which ring has only slow, portable code.
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..crypto::ring::default_provider() }
 }
 
 /// The certificates of a CA file. Verifies servers.

@@ -6,6 +6,7 @@
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
@@ -22,7 +23,11 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
 /// Returns the cryptographic algorithms for TLS.
 #[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
 pub fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    // rustls prefers P-384, for which ring has only slow, portable code.
+    CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..rustls::crypto::ring::default_provider()
+    }
 }
 
 /// Trusted authorities and the name that node certificates must have. The name excludes other certificates from the
