@@ -128,7 +128,7 @@ impl Tls {
 
     /// Performs the client side of the TLS handshake, and verifies that the server belongs to this cluster.
     pub(super) async fn connect(&self, stream: Stream, peer: Option<NodeId>) -> Result<Stream, Failure> {
-        let mut config = ClientConfig::builder_with_provider(trust::provider().into())
+        let mut config = ClientConfig::builder_with_provider(common::trust::provider().into())
             .with_protocol_versions(&[&TLS13])
             .expect("BUG: the provider lacks TLS 1.3")
             .dangerous()
@@ -161,7 +161,7 @@ impl Tls {
         stream: Stream,
         waits: bool,
     ) -> io::Result<(Stream, Proof, Option<NodeId>)> {
-        let mut config = ServerConfig::builder_with_provider(trust::provider().into())
+        let mut config = ServerConfig::builder_with_provider(common::trust::provider().into())
             .with_protocol_versions(&[&TLS13])
             .expect("BUG: the provider lacks TLS 1.3")
             .with_client_cert_verifier(Arc::new(KeyOnly))

@@ -4,12 +4,10 @@
 //! afterwards ([`Trust`]), before anything is sent or served. Failing the handshake instead would send a TLS alert,
 //! which cannot explain the problem, and one side would never see the other's certificate.
 
+use common::trust::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -19,16 +17,6 @@ use std::time::Duration;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| provider().signature_verification_algorithms);
-
-/// Returns the cryptographic algorithms for TLS.
-#[expect(deprecated, reason = "ring has no post-quantum algorithms, but is the one provider of the build")]
-pub fn provider() -> CryptoProvider {
-    // rustls prefers P-384, for which ring has only slow, portable code.
-    CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..rustls::crypto::ring::default_provider()
-    }
-}
 
 /// Trusted authorities and the name that node certificates must have. The name excludes other certificates from the
 /// same authorities.
