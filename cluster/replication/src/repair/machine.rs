@@ -913,9 +913,7 @@ impl Repair {
                     .collect();
                 // Do not clip to the retention: a wrong clock could mark damage as repaired with nothing fetched.
                 let parts = damages.iter().flat_map(|damage| windows::split(damage.range));
-                let mut ranges: Vec<TimeRange> = parts.collect();
-                ranges.sort_unstable_by_key(|range| (range.min, range.max));
-                ranges.dedup();
+                let ranges = windows::outermost(parts.collect());
                 (shard, peer, Cause::Damage(damages), ranges)
             }
             PullCandidate::Copy(shard, peer, since) => {

@@ -75,6 +75,29 @@ fn damage_heals_within_a_minute_though_nothing_else_is_due() {
 }
 
 #[test]
+fn damage_inside_other_damage_needs_no_further_requests() {
+    let requests = |blocks: i64| {
+        let mut net = Net::new(3, 3, 3);
+        let all = Memory::new(SHARDS);
+        net.run(200_000);
+
+        // The node has lost its log, and several blocks of one window.
+        let old = (WALL / WINDOW_MS - 1_000) * WINDOW_MS;
+        let block = |n: i64| TimeRange::new(old + n * 600_000, old + n * 600_000 + 599_999);
+        (0..10).for_each(|n| put(&net, &all, 1, block(n).min.0, 1.0, 0b110));
+        net.nodes[0].replica.damage_at(damage(100, 1, TimeRange::ALL));
+        (0..blocks).for_each(|n| net.nodes[0].replica.damage_at(damage(n as u64, 1, block(n))));
+
+        net.questions.clear();
+        net.run(20_000);
+        assert_eq!(net.nodes[0].replica.damage(), []);
+        assert!(net.converged(&all));
+        net.questions[&(0, 1)] + net.questions[&(0, 2)]
+    };
+    assert_eq!(requests(10), requests(0));
+}
+
+#[test]
 fn damage_of_all_replicas_at_different_places_heals_without_loss() {
     let mut net = Net::new(3, 3, 4);
     let all = Memory::new(SHARDS);
