@@ -221,6 +221,10 @@ impl World {
             let after: Vec<NodeId> = after.map(|r| r.node).collect();
             enough(&view.placement.old_replicas(shard)) && enough(&after)
         });
+        // Until the first write, each new member changes the placement at once, so any members may come to share a shard.
+        let copies = usize::from(view.replication_factor).min(view.nodes.len());
+        let missing = view.nodes.keys().filter(|node| !holds(node)).count();
+        let held = held && (view.has_data || missing + blocking(copies) <= copies);
         let leads = self
             .processes()
             .any(|(_, process)| process.view().is_some_and(|view| view.leader == Some(view.me)));

@@ -179,4 +179,6 @@ pub const ALL: &[Regression] = &[
     ("each placement costs a distant write its round trips", 463_264_666),
     // The log failed and was replaced between two inspections of the simulator.
     ("a short failure of a log counts", 266_443_049),
+    // The simulator destroyed a second node just before a placement gave both of them the same shards.
+    ("losses before the first write leave a majority of any placement", 788_347_502),
 ];
