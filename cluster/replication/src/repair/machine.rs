@@ -913,7 +913,8 @@ impl Repair {
                     .collect();
                 // Do not clip to the retention: a wrong clock could mark damage as repaired with nothing fetched.
                 let parts = damages.iter().flat_map(|damage| windows::split(damage.range));
-                let ranges = windows::outermost(parts.collect());
+                // Samples that lie in several damaged ranges are scanned once.
+                let ranges = model::time::union(parts);
                 (shard, peer, Cause::Damage(damages), ranges)
             }
             PullCandidate::Copy(shard, peer, since) => {

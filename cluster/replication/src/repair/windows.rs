@@ -3,7 +3,6 @@
 
 pub(super) use model::time::WINDOW_MS;
 use model::{Lane, TimeRange};
-use std::cmp::Reverse;
 
 /// Width of the parts of a window for which replicas may know a sum.
 const MINUTE_MS: i128 = 60_000;
@@ -34,15 +33,6 @@ pub(super) fn split(range: TimeRange) -> Vec<TimeRange> {
         width *= FANOUT;
     }
     split_by(range, width)
-}
-
-/// Removes the ranges that lie within another, so that their samples are scanned once.
-///
-/// Adjacent ranges stay separate, because a peer that is damaged in one of them can still repair the other.
-pub(super) fn outermost(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
-    ranges.sort_unstable_by_key(|range| (range.min, Reverse(range.max)));
-    ranges.dedup_by(|range, previous| range.max <= previous.max);
-    ranges
 }
 
 /// Splits a leaf into minutes.
@@ -123,16 +113,6 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #[test]
-        fn outermost_ranges_are_those_within_no_other(spans in prop::collection::vec((0i64..20, 0i64..10), 0..8)) {
-            let ranges = Vec::from_iter(spans.iter().map(|(min, length)| TimeRange::new(*min, min + length)));
-            let kept = outermost(ranges.clone());
-            for range in &ranges {
-                let is_inner = ranges.iter().any(|other| other != range && other.hull(*range) == *other);
-                prop_assert_eq!(kept.iter().filter(|one| *one == range).count(), usize::from(!is_inner));
-            }
-        }
-
         #[test]
         fn parts_cover_a_range_without_gap_or_overlap_and_end_in_leaves(a in any::<i64>(), b in any::<i64>(), near in 0i64..100_000_000) {
             for range in [TimeRange::new(a.min(b), a.max(b)), TimeRange::new(a.min(a.saturating_add(near)), a.saturating_add(near))] {
