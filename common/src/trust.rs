@@ -21,7 +21,8 @@ use rustls::{
 use std::sync::{Arc, LazyLock};
 use x509_parser::prelude::{ExtendedKeyUsage, X509Certificate, X509Version};
 
-static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
+/// The signature algorithms of [`provider`].
+pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| provider().signature_verification_algorithms);
 
 /// Returns the cryptographic algorithms for TLS.

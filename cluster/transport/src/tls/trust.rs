@@ -4,19 +4,15 @@
 //! afterwards ([`Trust`]), before anything is sent or served. Failing the handshake instead would send a TLS alert,
 //! which cannot explain the problem, and one side would never see the other's certificate.
 
-use common::trust::provider;
+use common::trust::ALGORITHMS;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use std::sync::LazyLock;
 use std::time::Duration;
-
-static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| provider().signature_verification_algorithms);
 
 /// Trusted authorities and the name that node certificates must have. The name excludes other certificates from the
 /// same authorities.
