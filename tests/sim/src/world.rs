@@ -652,6 +652,7 @@ impl World {
     fn resume(&mut self, machine: Machine) {
         if self.slots[machine].paused.is_some() {
             self.env.signs.wakes(machine, self.env.schedule.now_ms());
+            self.env.failures.note(Part::Process(machine), self.env.schedule.now_ms());
         }
         for event in self.slots[machine].paused.take().unwrap_or_default() {
             self.env.schedule.after(0, event);
