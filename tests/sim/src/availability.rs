@@ -33,9 +33,10 @@ pub enum Part {
     Copies(Machine),
     /// Fails while it is so far behind that current samples seem to come from the future.
     Clock(Machine),
-    /// Fails while a node knows neither that its cluster has data, nor a leader that could record it.
+    /// Fails while [`Part::Leader`] fails on a node that does not know that its cluster has data.
     FirstWrite(Machine),
-    /// Fails while a node knows no leader, or cannot exchange messages with the one that it knows.
+    /// Fails while a node knows no leader, cannot exchange messages with the one that it knows, or cannot store the
+    /// leader's decisions because a sync stalls.
     Leader(Machine),
     /// The link from one machine to another. It fails when it loses or cuts a message, or delays it beyond the longest round trip.
     Link(Machine, Machine),
@@ -116,7 +117,7 @@ impl World {
             || self.env.swarm.capacities.explain(why)
     }
 
-    /// Records the parts that are failing now. Lost messages, stalls and stops are recorded when they occur.
+    /// Records the parts that are failing now. Lost messages, stalls, pauses and stops are recorded when they occur.
     fn note_failures(&mut self) {
         let now_ms = self.env.schedule.now_ms();
         self.env.failures.inspected_ms = now_ms;
@@ -141,13 +142,14 @@ impl World {
             }
 
             let view = process.and_then(|process| process.view());
-            if view.is_some_and(|view| !view.has_data && !self.is_leading(view.leader)) {
-                self.env.failures.note(Part::FirstWrite(machine), now_ms);
-            }
-
             let leader = view.and_then(|view| view.leader).filter(|leader| self.is_leading(Some(*leader)));
             if !leader.is_some_and(|leader| self.has_answered(leader, machine, now_ms)) {
                 self.env.failures.note(Part::Leader(machine), now_ms);
+            }
+
+            let lacks_leader = self.env.failures.has_failed(Part::Leader(machine), now_ms);
+            if lacks_leader && view.is_some_and(|view| !view.has_data) {
+                self.env.failures.note(Part::FirstWrite(machine), now_ms);
             }
 
             // A node stores each placement and deletion before it uses them.

@@ -181,4 +181,6 @@ pub const ALL: &[Regression] = &[
     ("a short failure of a log counts", 266_443_049),
     // The simulator destroyed a second node just before a placement gave both of them the same shards.
     ("losses before the first write leave a majority of any placement", 788_347_502),
+    // The simulator expected a node to know of the cluster's first write, which its stalled disk could not store.
+    ("a node learns of the first write through its disk", 843_026_058),
 ];

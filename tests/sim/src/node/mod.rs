@@ -179,7 +179,9 @@ impl Process {
 
         let sync_ms = out.disk.sync_ms();
         if sync_ms > out.env.swarm.disk.sync_most_ms {
-            out.env.failures.note(Part::Copies(out.me), out.now_ms() + sync_ms);
+            for part in [Part::Copies(out.me), Part::Leader(out.me)] {
+                out.env.failures.note(part, out.now_ms() + sync_ms);
+            }
         }
         self.after(out, sync_ms, |process, out| process.unless_hung(out, act));
     }
