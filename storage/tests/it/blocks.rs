@@ -167,6 +167,33 @@ fn a_quarantined_file_is_kept_until_it_can_be_read_again() {
 }
 
 #[test]
+fn a_start_completes_the_quarantine_of_a_block_that_is_still_unreadable() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    let (whole, meta) = (read_all(&engine), first(&engine));
+    vfs.add(bad_sector(&meta, meta.bytes / 2));
+    vfs.add(Rule::new(Operation::Rename, Fault::Eio).path(&meta.file_name()));
+    engine.scrub_step(u64::MAX).unwrap();
+    assert!(engine.maintain().is_err());
+    drop(engine);
+
+    // The block opens, but its sector stays unreadable until after the start.
+    vfs.clear();
+    vfs.add(bad_sector(&meta, meta.bytes / 2));
+    let engine = world.open();
+    vfs.clear();
+
+    // With another sample in that time, no digest can prove that the block's samples are back.
+    write(&engine, &labels("other", 0), &[(1, 1.0)]);
+    engine.maintain().unwrap();
+    let [damage] = &engine.damage()[..] else { panic!("{:?}", engine.damage()) };
+    assert_eq!(engine.recover(damage.number).unwrap(), Recovery::Complete);
+    assert_eq!(engine.damage(), []);
+
+    let found = read_all(&engine);
+    assert!(whole.iter().all(|(labels, samples)| found[labels] == *samples));
+}
+
+#[test]
 fn a_recovered_block_is_not_missing_after_a_restart() {
     let (vfs, world, engine) = on_faulty_disk(0);
     let whole = read_all(&engine);

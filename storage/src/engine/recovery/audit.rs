@@ -25,7 +25,7 @@ pub(super) struct Audit {
     pub has_manifest: bool,
     manifest: Option<List>,
     pub damage: DamageList,
-    /// Block files that exist but cannot be opened.
+    /// Block files that exist, but cannot be opened or still wait for quarantine.
     pub unreadable: Vec<(Shard, PathBuf)>,
     /// Losses within files that exist. Their shards and times are unknown.
     lost: Vec<Finding>,
@@ -80,7 +80,12 @@ impl Audit {
             Ok(reader) => {
                 // A block in the damage list is either waiting for quarantine or was restored by the operator.
                 let source = list::block_source(shard, name);
-                if self.damage.has_entry(&source) && reader.verify_bytes().is_ok() {
+                if self.damage.has_entry(&source) {
+                    if reader.verify_bytes().is_err() {
+                        // Its entry can be closed only from quarantine. In use, the file could also be merged away.
+                        self.unreadable.push((shard, path));
+                        return Ok(None);
+                    }
                     self.damage.remove(&source);
                 }
                 Ok(Some(reader))
