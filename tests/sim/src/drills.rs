@@ -15,6 +15,8 @@ use cluster_core::view::NamespacePatch;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// Maximum number of rows in one write. With small frames, more would not be sent within the write timeout.
+const WRITE_ROWS_MAX: usize = 12;
 /// The longest round trip at which commands must work.
 pub const ROUND_TRIP_MS_MAX: u64 = 1_000;
 /// Timeout for electing a leader at the longest supported round trip.
@@ -87,15 +89,17 @@ impl World {
         let Some(claimant) = claimant else { return Ok(()) };
         let stopped = *self.rng.pick(machines);
         self.stop(stopped);
-        let write = self.write_of_all_series(EPOCH_MS + self.env.schedule.now_ms() as i64);
-        let requests = machines.iter().filter(|at| **at != stopped).map(|at| (*at, write.clone()));
+        let now = EPOCH_MS + self.env.schedule.now_ms() as i64;
+        let running = machines.iter().filter(|at| **at != stopped);
+        let requests =
+            running.flat_map(|at| self.writes_of_all_series(*at, now, Some(Consistency::Majority)));
         self.demand(requests.collect())
             .map_err(|why| format!("{claimant} reported SAFE, {stopped} stopped, and {why}"))
     }
 
     /// Writes all series at `time_ms`. Retries once if a node that joins late was just changing the placement.
     fn write_with_retry(&mut self, machine: Machine, time_ms: i64) -> Result<(), String> {
-        let request = vec![(machine, self.write_of_all_series(time_ms))];
+        let request = self.writes_of_all_series(machine, time_ms, Some(Consistency::Majority));
         let epoch = self.slots[machine].process.as_ref().and_then(|process| Some(process.view()?.epoch()));
         self.demand(request.clone()).or_else(|why| {
             self.run_for(1_000);
@@ -149,10 +153,16 @@ impl World {
         all.any(|hints| hints.queued_bytes > 0 || hints.waiting.iter().any(|(node, _)| runs(*node)))
     }
 
-    /// Returns a request that writes a row at time `t` to every series.
-    fn write_of_all_series(&self, t: i64) -> ClientRequest {
-        let rows = (0..self.env.values.len()).map(|series| Row { series, t, version: 0 }).collect();
-        ClientRequest::Write { rows, consistency: Some(Consistency::Majority) }
+    /// Returns requests to `machine` that write a row at time `t` to every series.
+    pub(crate) fn writes_of_all_series(
+        &self,
+        machine: Machine,
+        t: i64,
+        consistency: Option<Consistency>,
+    ) -> Vec<(Machine, ClientRequest)> {
+        let rows = Vec::from_iter((0..self.env.values.len()).map(|series| Row { series, t, version: 0 }));
+        let write = |rows: &[Row]| (machine, ClientRequest::Write { rows: rows.to_vec(), consistency });
+        rows.chunks(WRITE_ROWS_MAX).map(write).collect()
     }
 
     fn command_from_afar(&mut self, machines: &[Machine]) -> Result<(), String> {

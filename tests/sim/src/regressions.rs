@@ -183,4 +183,8 @@ pub const ALL: &[Regression] = &[
     ("losses before the first write leave a majority of any placement", 788_347_502),
     // The simulator expected a node to know of the cluster's first write, which its stalled disk could not store.
     ("a node learns of the first write through its disk", 843_026_058),
+    // A drill sent all series in one write, whose tiny frames took longer than the write timeout.
+    ("the writes of a drill fit into their timeout", 22_457_032_108),
+    // The block was still unreadable at the next start, which put it back into use and kept its damage forever.
+    ("a restart does not strand a block on its way to quarantine", 22_457_032_226),
 ];

@@ -8,7 +8,6 @@ use super::faults::Action;
 use super::machine::EPOCH_MS;
 use super::network::Machine;
 use super::swarm::{DiskWeather, NEVER_MS, NetworkWeather, Swarm};
-use super::values::Row;
 use super::world::{Event, World};
 use crate::random::{Random, mix};
 use cluster_core::health::Problem;
@@ -22,8 +21,6 @@ use std::sync::Arc;
 pub const FIRST_SEED: u64 = 26_000_000_000;
 /// Time within which the other nodes must name the sick one.
 const NAMED_MS: u64 = 30_000;
-/// Maximum number of rows in one write. With small frames, more would not be sent within the write timeout.
-const WRITE_ROWS_MAX: usize = 12;
 /// Maximum duration of a sickness.
 const SICK_MS: u64 = 150_000;
 
@@ -154,15 +151,12 @@ impl World {
         let now = EPOCH_MS + self.env.schedule.now_ms() as i64;
         let range = (now - 10_000, now);
         let requests = machines.iter().flat_map(|&machine| {
-            let row = |series| Row { series, t: now - machine as i64, version: 0 };
-            let rows = Vec::from_iter((0..self.env.values.len()).map(row));
-            let write = |rows: &[Row]| ClientRequest::Write { rows: rows.to_vec(), consistency: None };
-            let mut requests = Vec::from_iter(rows.chunks(WRITE_ROWS_MAX).map(write));
-            requests.extend([
+            let reads = [
                 ClientRequest::Read { which: 0, range, consistency: None, partial: false },
                 ClientRequest::Look { what: LookupKind::Series, which: 0, range, consistency: None },
-            ]);
-            requests.into_iter().map(move |request| (machine, request))
+            ];
+            let writes = self.writes_of_all_series(machine, now - machine as i64, None);
+            writes.into_iter().chain(reads.map(|read| (machine, read)))
         });
         let requests = requests.collect();
         self.demand(requests)?;
