@@ -328,6 +328,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
     let (wanted, members) = (usize::from(view.replication_factor), members(view));
     let (fewest, moving) = (copies.iter().map(|c| c.serving).min()?, view.placement.moving().count());
     let impaired = describe(view, |problem| !problem.blocks_reads() && problem != Problem::Damaged);
+    let damaged = describe(view, |problem| problem == Problem::Damaged);
     if fewest < wanted && members > 1 {
         let (short, total) = (copies.iter().filter(|c| c.serving < wanted).count(), copies.len());
         let away = describe(view, Problem::blocks_reads);
@@ -352,10 +353,18 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
             (None, 1) => "copies are being made, of 1 shard now".to_owned(),
             (None, n) => format!("copies are being made, of {n} shards now"),
         };
-        let one = if fewest == 1 { "losing one disk can lose data" } else { "no single loss loses data" };
+        let risk = match damaged {
+            Some(nodes) => {
+                format!(
+                    "losing one disk can lose data, since {nodes}. Writes work, but queries of those samples can fail"
+                )
+            }
+            None if fewest == 1 => "losing one disk can lose data. Reads and writes work".to_owned(),
+            None => "no single loss loses data. Reads and writes work".to_owned(),
+        };
         let also = impaired.map_or(String::new(), |nodes| format!(". Also, {nodes}"));
         return Some(format!(
-            "{short} of {total} shards have {fewest} of {wanted} copies: {one}. Reads and writes work; {why}{also}"
+            "{short} of {total} shards have {fewest} of {wanted} copies: {risk}; {why}{also}"
         ));
     }
     if let Some(nodes) = impaired {
@@ -366,7 +375,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
             "reads and writes work, and one more loss can stop writes: {nodes}. `sarsen status` there says why"
         ));
     }
-    if let Some(nodes) = describe(view, |problem| problem == Problem::Damaged) {
+    if let Some(nodes) = damaged {
         let other = if fewest == 1 {
             "there is no other copy to repair them from"
         } else {
@@ -530,6 +539,18 @@ mod tests {
         assert!(
             verdict_text(view(5, 5, 5, &[]))
                 .ends_with("any 2 nodes can be lost without losing or stopping anything")
+        );
+    }
+
+    #[test]
+    fn a_missing_copy_does_not_hide_a_damaged_one() {
+        let mut view = view(3, 3, 3, &[2]);
+        view.nodes.get_mut(&NodeId(3)).unwrap().verdict.problems = [Problem::Damaged].into();
+        assert_eq!(
+            verdict_text(view),
+            "degraded: 8 of 8 shards have 2 of 3 copies: losing one disk can lose data, since node 3 (10.0.0.3:7421) has \
+             damaged samples. Writes work, but queries of those samples can fail; node 2 (10.0.0.2:7421) is down; when it \
+             is back, it gets what it missed"
         );
     }
 
