@@ -185,7 +185,7 @@ fn describe(name: &str, gap: Gap) -> String {
             "samples of `{name}` are missing, because its `retention`, `retention_rules` or `downsample` keep less than the backup's; extend them and restore again, or use --settings, or leave them out with --start"
         ),
         Gap::Summaries => format!(
-            "summaries of `{name}` are missing, because it is not downsampled like the backup; add the backup's tiers to its `downsample` and restore again, or use --settings, or leave them out with --start"
+            "summaries of `{name}` are missing, because it is not downsampled like the backup, or not yet as far; add any missing tiers to its `downsample` and restore again, or use --settings, or leave them out with --start"
         ),
         Gap::Groups => format!(
             "rollups of `{name}` are missing, because it does not have the backup's horizons; use --settings, or restore into a new cluster"
