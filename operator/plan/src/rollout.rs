@@ -10,7 +10,7 @@ use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
 use super::observed::{Impairment, Node, Observed, TroubleKind};
 use super::template::{is_on_trial, working};
-use super::{check, gates, removal, restart, restore};
+use super::{check, drill, gates, removal, restart, restore};
 use operator_resources::Span;
 
 /// Age after which a pod that is not ready counts as failing, even if it reports no problem.
@@ -199,13 +199,15 @@ fn waits(draft: &mut Draft, next: &Instance) -> Option<(Reason, String)> {
     let (min_ready, max) =
         (Span::seconds(u64::from(rollout.min_ready_seconds)), rollout.max_unavailable_in_group as usize);
     // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
+    // The loss in a drill counts, because the operator has caused it and a second disruption would end the drill.
     let counts = |instance: &Instance| {
         let holds = match instance.role {
             Role::Member => !instance.awaits_machine,
             Role::Leaving(_) => instance.node.is_some(),
             Role::Replacement | Role::Retired => false,
         };
-        holds && instance.name != next.name && !draft.evidence.contains_key(instance.name)
+        let may_be_lost = draft.evidence.contains_key(instance.name) && drill::loses(instance).is_none();
+        holds && instance.name != next.name && !may_be_lost
     };
     let (well, away): (Vec<Instance>, Vec<Instance>) =
         draft.select(counts).into_iter().partition(Instance::is_healthy);

@@ -496,6 +496,11 @@ fn a_pod_with_a_wiped_volume_leaves_the_machine_to_an_instance_without_a_recorde
 }
 
 #[test]
+fn a_rollout_waits_for_the_loss_of_a_drill_in_another_group() {
+    history(136_444_675_148_530);
+}
+
+#[test]
 fn random_histories_lose_no_data_and_end_healthy() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     // Use different seeds in each run, unless `SEED` is set.
