@@ -187,4 +187,6 @@ pub const ALL: &[Regression] = &[
     ("the writes of a drill fit into their timeout", 22_457_032_108),
     // The block was still unreadable at the next start, which put it back into use and kept its damage forever.
     ("a restart does not strand a block on its way to quarantine", 22_457_032_226),
+    // A fetch was given up after a second for a replica that had just restarted, and the read failed with time left.
+    ("a slow replica is asked again when its substitute fails", 19_887_346),
 ];

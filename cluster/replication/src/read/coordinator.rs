@@ -11,8 +11,8 @@
 //!
 //! Invariants:
 //!
-//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read, or if it had an older
-//!   placement and another replica is overdue.
+//! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read, if it had an older
+//!   placement and another replica is overdue, or if its fetch was given up and the other replicas have failed.
 //! - Only replicas that the placement lists as readable are asked, and only their responses count.
 //! - A damaged copy counts toward the quorum only if it is the shard's only copy, or a [gap](cluster_core::gaps) covers
 //!   the damage.
@@ -196,6 +196,8 @@ struct Tried {
     damaged: bool,
     /// Whether this is a second request to the node for this shard.
     again: bool,
+    /// Whether the node has answered, and its fetch was then given up for another replica. The node may only be slow.
+    is_given_up: bool,
 }
 
 struct Reading {
@@ -312,6 +314,7 @@ impl Coordinator {
             Event::Withdrawn { node, why } => {
                 for tried in self.shards.values_mut().flat_map(|r| &mut r.tried).filter(|t| t.node == node) {
                     tried.state = State::Failed(why.clone());
+                    tried.is_given_up = node != self.me && why == FailureReason::TimedOut;
                 }
                 self.asks.iter_mut().filter(|ask| ask.node == node).for_each(|ask| ask.open = false);
             }
@@ -619,7 +622,8 @@ impl Reading {
         self.candidates.retain(|candidate| *candidate != node);
         let again = self.tried.iter().any(|tried| tried.node == node);
         self.tried.retain(|tried| tried.node != node);
-        self.tried.push(Tried { node, state: State::Pending { mode, number }, damaged, again });
+        let state = State::Pending { mode, number };
+        self.tried.push(Tried { node, state, damaged, again, is_given_up: false });
     }
 
     /// Returns the replicas to ask now, each with the mode and whether damaged data is accepted.
@@ -659,9 +663,16 @@ impl Reading {
 
     /// Returns the replicas to ask a second time, when no untried one is left and all pending ones are slow.
     ///
-    /// Once none is pending, a damaged copy is used if it is the only copy or partial results are allowed. Otherwise a
-    /// replica that sent digests is asked for its rows, if that can still produce a result.
+    /// Once none is pending, a replica whose fetch was given up comes first. Then a damaged copy is used if it is the only
+    /// copy or partial results are allowed. Otherwise a replica that sent digests is asked for its rows, if that can
+    /// still produce a result.
     fn wanted_again(&self, plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
+        let given_up = self.tried.iter().find(|tried| tried.is_given_up && !tried.again);
+        if let Some(tried) = given_up.filter(|_| !self.is_pending()) {
+            let mode = if self.has_whole() { Mode::Digests } else { Mode::Whole };
+            return vec![(tried.node, mode, false)];
+        }
+
         let accepts_incomplete = !self.is_pending() && (self.replicas == 1 || plan.partial);
         let has_gaps = |t: &&Tried| matches!(t.state, State::Failed(FailureReason::Damaged(_))) && !t.damaged;
         let mut wanted = Vec::new();

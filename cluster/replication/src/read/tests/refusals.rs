@@ -255,6 +255,24 @@ fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
     panic!("nothing was fetched");
 }
 
+/// Performs the effects in `todo`, and all that follow from them, at the time `now`.
+fn answer_all(world: &World, select: &mut Select, now: u64, mut todo: VecDeque<Effect>) {
+    while let Some(effect) = todo.pop_front() {
+        match effect {
+            Effect::Own(ask) => {
+                assert!(!select.is_done());
+                let answer = ask.perform(&world.view, &world.nodes[&ME], 1, &|| false);
+                todo.extend(select.step(now, Event::Own { number: ask.number, answer }));
+            }
+            Effect::Send { number, to, request, .. } => {
+                for bytes in world.answer(to, &request).into_iter().flatten() {
+                    todo.extend(select.step(now, Event::Chunk { number, bytes }));
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_slow_local_disk_is_read_only_if_the_majority_needs_it() {
     let mut world = World::new(3, 3, 1);
@@ -305,20 +323,7 @@ fn a_local_result_that_arrives_during_a_fetch_changes_nothing() {
     let mut todo: VecDeque<Effect> = select.step(0, Event::Tick).into();
     todo.extend(select.step(60, Event::Tick));
     assert_matches!(todo.back(), Some(Effect::Own(_)));
-    while let Some(effect) = todo.pop_front() {
-        match effect {
-            Effect::Own(ask) => {
-                assert!(!select.is_done());
-                let answer = ask.perform(&world.view, &world.nodes[&ME], 1, &|| false);
-                todo.extend(select.step(60, Event::Own { number: ask.number, answer }));
-            }
-            Effect::Send { number, to, request, .. } => {
-                for bytes in world.answer(to, &request).into_iter().flatten() {
-                    todo.extend(select.step(60, Event::Chunk { number, bytes }));
-                }
-            }
-        }
-    }
+    answer_all(&world, &mut select, 60, todo);
     let found = Vec::from_iter(content(&select.finish().unwrap()).into_keys());
     assert_eq!(found, [(series(2).to_string(), 12), (series(3).to_string(), 13)]);
 }
@@ -362,6 +367,18 @@ fn a_silent_fetch_is_given_up_where_another_copy_is_well() {
     let asked = select.step(wake, Event::Tick);
     assert_matches!(&asked[..], [Effect::Send { to: other, .. }] if *other != to, "{asked:?}");
     assert!(!select.is_done());
+}
+
+#[test]
+fn replica_whose_fetch_was_given_up_is_asked_again_if_its_substitute_fails() {
+    let world = world();
+    let (mut select, ..) = fetching(&world);
+    let now = select.wake_at_ms();
+    let [Effect::Send { number, .. }] = select.step(now, Event::Tick)[..] else { panic!("no substitute") };
+
+    let todo = select.step(now, Event::Failed { number, why: "overloaded".to_owned() });
+    answer_all(&world, &mut select, now, todo.into());
+    assert_eq!(content(&select.finish().unwrap()).len(), 3);
 }
 
 #[test]
