@@ -16,13 +16,16 @@ pub fn advance(draft: &mut Draft) {
         match instance.role {
             Role::Leaving(why) => leave(draft, &instance, why),
             Role::Retired => retire(draft, &instance),
-            // The user deleted the PVC before it held data. No other step would remove the node from the placement.
-            Role::Member if instance.claim.is_none() && (draft.is_discardable || !instance.is_placed()) => {
-                leave(draft, &instance, Leaving::Abandoned);
-            }
+            // No other step would remove the node from the placement.
+            Role::Member if is_deleted_empty(draft, &instance) => leave(draft, &instance, Leaving::Abandoned),
             Role::Member | Role::Replacement => {}
         }
     }
+}
+
+/// Returns whether the user deleted the instance's PVC before it held data. Such an instance leaves without a note.
+pub fn is_deleted_empty(draft: &Draft, instance: &Instance) -> bool {
+    instance.claim.is_none() && (draft.is_discardable || !instance.is_placed())
 }
 
 fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {

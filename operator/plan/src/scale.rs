@@ -5,7 +5,7 @@ use super::creation;
 use super::draft::Draft;
 use super::instances::{Instance, Role, group_of};
 use super::observed::{Contents, CopyState, Health, Leaving, NodeState};
-use super::{drill, factor, gates, machines, replace, restore, template};
+use super::{collect, drill, factor, gates, machines, replace, restore, template};
 use operator_resources::Span;
 use operator_resources::names::{self, serial_of};
 use std::collections::BTreeSet;
@@ -63,7 +63,8 @@ pub fn shrink(draft: &mut Draft) {
     };
     let groups: BTreeSet<&str> = draft.instances.all.values().map(|instance| instance.group).collect();
     for group in groups {
-        let members: Vec<Instance> = draft.instances.members(group).cloned().collect();
+        let staying = draft.instances.members(group).filter(|it| !collect::is_deleted_empty(draft, it));
+        let members: Vec<Instance> = staying.cloned().collect();
         if members.len() <= wanted(group) {
             continue;
         }

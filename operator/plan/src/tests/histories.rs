@@ -501,6 +501,11 @@ fn a_rollout_waits_for_the_loss_of_a_drill_in_another_group() {
 }
 
 #[test]
+fn an_instance_that_leaves_without_its_claim_does_not_displace_its_successor() {
+    history_of(267_224_412_658_287, true);
+}
+
+#[test]
 fn random_histories_lose_no_data_and_end_healthy() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     // Use different seeds in each run, unless `SEED` is set.
