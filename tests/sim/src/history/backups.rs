@@ -318,9 +318,10 @@ impl Driver {
         });
     }
 
-    /// Runs the restore that an accepted loss suggests. It must bring back the lost samples since `from`, and no
-    /// deleted ones. Older backfills need a restore without `--start`, as `docs/operate/losses.md` says.
-    pub fn fill_gaps(&mut self, request: api::RestoreBackup, from: i64) {
+    /// Runs the restore that an accepted loss suggests. It must bring back the samples since `from` that this loss has
+    /// `taken`, and no deleted ones. Older backfills and the shards of earlier losses need another restore, as
+    /// `docs/operate/losses.md` says.
+    pub fn fill_gaps(&mut self, request: api::RestoreBackup, from: i64, taken: &BTreeSet<(String, Key)>) {
         let saved =
             self.backups.saved.iter().find(|saved| Some(&saved.name) == request.backup.as_ref()).cloned();
         let started = self.insist(async move |server, id| server.backups.restore(id, &request));
@@ -336,7 +337,7 @@ impl Driver {
                 let was_saved = model.samples.get(&key).is_some_and(
                     |sample| matches!(&sample.fate, Fate::Lost(promise) if promise.since < saved.began),
                 );
-                was_saved && key.1 >= from
+                was_saved && key.1 >= from && taken.contains(&(ns.clone(), key))
             });
             model.restore(&lost, now);
         }

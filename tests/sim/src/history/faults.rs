@@ -8,6 +8,7 @@ use crate::machine::EPOCH_MS;
 use crate::network::Machine;
 use crate::swarm::{Departure, FaultKind, How};
 use crate::world::Event;
+use std::collections::BTreeSet;
 
 /// Time after which a clock that has jumped is corrected.
 const JUMP_MS: u64 = 10_000;
@@ -143,6 +144,7 @@ impl Driver {
         ask(self, false);
         victims.for_each(|machine| self.world.enter(machine));
         self.count_if(true, Effect::AcceptedLoss);
+        let mut taken = BTreeSet::new();
         for (ns, before) in before {
             let Ok((found, read)) = self.scan(&ns, 0) else { continue };
             for (key, sample) in &mut self.model(&ns).samples {
@@ -152,11 +154,12 @@ impl Driver {
                     .filter(|promise| promise.forms.contains_key(&RAW) && !key.0.is_shadow());
                 if let (Fate::May, Some(promise), None) = (&sample.fate, owed, found.get(key)) {
                     sample.fate = Fate::Lost(promise.clone());
+                    taken.insert((ns.clone(), *key));
                 }
             }
         }
         if let Some(request) = plan.restore.filter(|_| restores) {
-            self.fill_gaps(request, from);
+            self.fill_gaps(request, from, &taken);
         }
     }
 
