@@ -229,7 +229,7 @@ impl Summary {
     /// Completes a summary to which samples were added, and returns whether it must be stored in place of `stored`.
     ///
     /// The summary of more samples wins. If the numbers are equal and the summaries are not, a value was overwritten or
-    /// a setting has changed, and this raises the version above the stored one.
+    /// a setting has changed. This then raises the version above the stored one, unless it has missed the overwrite.
     pub fn supersedes(&mut self, stored: Option<&Summary>) -> bool {
         let Values { sum, lost, .. } = &mut self.floats;
         if self.sum_error != 0.0 {
@@ -242,7 +242,20 @@ impl Summary {
             return self.version > stored.version;
         }
         self.version = stored.version + 1;
-        !self.has_same_rows(stored)
+        !self.has_same_rows(stored) && !self.has_missed_overwrite(stored)
+    }
+
+    /// Returns whether `other` summarizes the same floats with a greater sum, which an overwrite never lowers.
+    fn has_missed_overwrite(&self, other: &Summary) -> bool {
+        // Deduplication may pick other samples from the same rows.
+        let counts_every_row =
+            |one: &Summary| one.histograms.is_none() && u64::from(one.count) == summarized_rows(one.version);
+        let span = |one: &Summary| (one.first.time, one.last.time);
+
+        counts_every_row(self)
+            && counts_every_row(other)
+            && span(self) == span(other)
+            && self.floats.sum < other.floats.sum
     }
 }
 

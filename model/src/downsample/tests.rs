@@ -168,6 +168,15 @@ fn an_overwritten_value_corrects_a_summary_downwards() {
 }
 
 #[test]
+fn a_copy_that_missed_an_overwrite_does_not_correct_the_summary() {
+    let hour = resolution(60);
+    let stored = summaries(hour, &[(1, 100.0), (2, 101.0), (3, 102.0)]);
+    let supersedes = |samples| summaries(hour, samples)[0].supersedes(Some(&stored[0]));
+    assert!(!supersedes(&[(1, 100.0), (2, 0.0), (3, 102.0)]));
+    assert!(supersedes(&[(1, 100.0), (2, 0.0), (4, 102.0)]), "these are other samples");
+}
+
+#[test]
 fn a_range_without_a_start_is_covered_by_few_slices() {
     let tiers = Tiers { horizon: 20_000 * DAY_MS, resolutions: vec![(resolution(5), i64::MIN)] };
     let slices: Vec<TimeRange> = tiers.slices(TimeRange::new(i64::MIN, tiers.horizon)).collect();
