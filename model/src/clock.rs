@@ -134,7 +134,7 @@ struct PeerReading {
 #[derive(Default)]
 struct Evidence {
     /// Readings of both clocks from when the wall clock was last trusted.
-    base: Option<Base>,
+    base: Base,
     confirmed: bool,
     /// Monotonic time at which an administrator last confirmed the clock.
     admin_confirmed: Option<u64>,
@@ -144,7 +144,7 @@ struct Evidence {
     users: BTreeMap<String, u64>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Base {
     wall: i64,
     running: u64,
@@ -179,7 +179,9 @@ impl<F: Fn() -> Timestamp + Send + Sync + ?Sized + 'static> From<Arc<F>> for Clo
 impl Clock {
     /// Creates an unconfirmed clock. Two clocks agree if they differ by at most `tolerance_ms`.
     pub fn new(wall: Wall, running: Running, tolerance_ms: i64) -> Clock {
-        Clock(Arc::new(Inner { wall, running, tolerance_ms, evidence: Some(Mutex::default()) }))
+        let base = Base { wall: wall().0, running: running(), kept: false };
+        let evidence = Some(Mutex::new(Evidence { base, ..Evidence::default() }));
+        Clock(Arc::new(Inner { wall, running, tolerance_ms, evidence }))
     }
 
     /// Returns the wall clock time.
@@ -253,7 +255,7 @@ impl Clock {
     pub fn record_last_use(&self, at: Timestamp) {
         self.with(|evidence, now, running| {
             if at.0.saturating_sub(now) < PLAUSIBLE_MS {
-                evidence.base = Some(Base { wall: at.0, running, kept: true });
+                evidence.base = Base { wall: at.0, running, kept: true };
             }
         });
     }
@@ -312,8 +314,6 @@ impl Clock {
                 evidence.confirm(now, running);
                 return Ok(());
             }
-            // From now on there is data that a jump would expire.
-            evidence.base.get_or_insert(Base { wall: now, running, kept: false });
             evidence.record_off_clock_write(namespace, now, running, newest, tolerance_ms)
         };
         self.with(look).unwrap_or(Ok(()))
@@ -324,7 +324,7 @@ impl Evidence {
     /// Marks the clock as confirmed, by current samples, a peer or an administrator.
     fn confirm(&mut self, now: i64, running: u64) {
         self.confirmed = true;
-        self.base = Some(Base { wall: now, running, kept: false });
+        self.base = Base { wall: now, running, kept: false };
         self.off_clock =
             self.off_clock.map(|off_clock| OffClockWrites { present: Some(running), ..off_clock });
     }
@@ -401,17 +401,16 @@ impl Evidence {
         {
             self.confirm(now, running);
         }
-        if let Some(base) = self.base {
-            let expected = base.wall.saturating_add_unsigned(running.saturating_sub(base.running));
-            let ahead_ms = now.saturating_sub(expected);
-            let most = if base.kept { DOWNTIME_MAX_MS } else { tolerance_ms };
-            if ahead_ms > most || ahead_ms < -tolerance_ms {
-                self.confirmed = false;
-                return ClockTrust::Doubted(match base.kept {
-                    true => Doubt::Kept(ahead_ms),
-                    false => Doubt::Elapsed(ahead_ms),
-                });
-            }
+        let base = self.base;
+        let expected = base.wall.saturating_add_unsigned(running.saturating_sub(base.running));
+        let ahead_ms = now.saturating_sub(expected);
+        let most = if base.kept { DOWNTIME_MAX_MS } else { tolerance_ms };
+        if ahead_ms > most || ahead_ms < -tolerance_ms {
+            self.confirmed = false;
+            return ClockTrust::Doubted(match base.kept {
+                true => Doubt::Kept(ahead_ms),
+                false => Doubt::Elapsed(ahead_ms),
+            });
         }
         if self.is_admin_confirmed(running) {
             return ClockTrust::Confirmed;
@@ -425,7 +424,7 @@ impl Evidence {
             return ClockTrust::Doubted(Doubt::Samples(off_clock.ahead_ms));
         }
         // Measure future jumps from now, so that small corrections do not accumulate into an apparent jump.
-        self.base = self.base.map(|_| Base { wall: now, running, kept: false });
+        self.base = Base { wall: now, running, kept: false };
         match self.confirmed {
             true => ClockTrust::Confirmed,
             false => ClockTrust::Unconfirmed,
@@ -584,12 +583,15 @@ mod tests {
     }
 
     #[test]
-    fn jump_after_a_backfill_is_doubted() {
-        let machine = Machine::new(0);
-        machine.write(DAY);
-        assert_eq!(machine.clock.standing(), ClockTrust::Unconfirmed);
-        machine.error.store(YEAR, Relaxed);
-        assert_eq!(machine.clock.doubt(), Some(Doubt::Elapsed(YEAR)));
+    fn jump_of_an_unconfirmed_clock_is_doubted() {
+        // A replica can have data without any write from a client.
+        for writes in [0, 1] {
+            let machine = Machine::new(0);
+            (0..writes).for_each(|_| _ = machine.write(DAY));
+            assert_eq!(machine.clock.standing(), ClockTrust::Unconfirmed);
+            machine.error.store(YEAR, Relaxed);
+            assert_eq!(machine.clock.doubt(), Some(Doubt::Elapsed(YEAR)));
+        }
     }
 
     #[test]
