@@ -9,7 +9,7 @@ use super::network::Machine;
 use super::swarm::{Departure, How};
 use super::world::{Event, Role, World};
 use crate::random::Random;
-use cluster_core::jobs::Kind;
+use cluster_core::jobs::{Job, Kind, Step};
 use cluster_core::placement::{NodeId, NodeState, ReplicaState};
 use cluster_core::quorum::blocking;
 use cluster_core::state::Command;
@@ -137,6 +137,9 @@ impl World {
             let is_asked = |peer: &Peer| peer.state == NodeState::Draining;
             let asked = view.nodes.get(&node).is_some_and(is_asked);
             match how {
+                How::Drained if asked && self.healed && !self.has_room(node, 0) => {
+                    self.lower_factor(at, &view)
+                }
                 // The removal job is already running.
                 How::Drained if asked => {}
                 How::Drained => self.with(at, |process, out| process.start_job(out, Kind::Remove(node))),
@@ -146,6 +149,25 @@ impl World {
             }
         }
         self.env.schedule.after(3_000, Event::Act(Action::Dismiss(node, n)));
+    }
+
+    /// Takes back a raise of the replication factor. A raise that is committed late can leave a drain without room.
+    fn lower_factor(&mut self, at: Machine, view: &View) {
+        let from = view.replication_factor;
+        let to = self.env.swarm.replication_factor;
+        if from <= to {
+            return;
+        }
+
+        self.env.note(format_args!("{at} is asked to take back the factor of {from}"));
+        let is_change = |job: &Job| job.is_active() && matches!(job.kind, Kind::ReplicationFactor { .. });
+        let change = view.jobs.iter().find(|(_, job)| is_change(job));
+        self.with(at, |process, out| match change {
+            Some((&id, &Job { revision, .. })) => {
+                process.command(Command::ChangeJob { id, revision, step: Step::Cancel, at_ms: out.now_ms() })
+            }
+            None => process.start_job(out, Kind::ReplicationFactor { from, to }),
+        });
     }
 
     /// Records a node's removal. Schedules the replacements once all nodes of departure `n` are removed.

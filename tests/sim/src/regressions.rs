@@ -189,4 +189,6 @@ pub const ALL: &[Regression] = &[
     ("a restart does not strand a block on its way to quarantine", 22_457_032_226),
     // A fetch was given up after a second for a replica that had just restarted, and the read failed with time left.
     ("a slow replica is asked again when its substitute fails", 19_887_346),
+    // A raise of the replication factor was committed late, and the administrator waited forever for a drain.
+    ("the administrator makes room for a drain", 443_973_125),
 ];
