@@ -103,6 +103,11 @@ impl Capacities {
         refusals.iter().any(|(size, refusal)| size.is_some() && failure.contains(refusal))
     }
 
+    /// Returns whether a command may have timed out on the leader's small queue, whose refusals the asked node retries.
+    pub fn explain_timeout(&self, failure: &str) -> bool {
+        self.waiting.is_some() && failure.contains("no leader of the control plane answered in time")
+    }
+
     /// Sets the sizes that belong to the cluster node.
     pub fn apply(&self, options: &mut cluster_node::Options) {
         for (size, option) in [

@@ -214,7 +214,8 @@ impl World {
     pub fn demand(&mut self, requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
         let answers = self.audit(requests.clone());
         for ((machine, request), mut answer) in requests.into_iter().zip(answers) {
-            if matches!(&answer, Answer::Failed(why) if self.env.swarm.capacities.explain(why)) {
+            let sizes = &self.env.swarm.capacities;
+            if matches!(&answer, Answer::Failed(why) if sizes.explain(why) || sizes.explain_timeout(why)) {
                 self.run_for(DRAIN_MS);
                 answer = self.audit(vec![(machine, request)]).remove(0);
             }

@@ -191,4 +191,6 @@ pub const ALL: &[Regression] = &[
     ("a slow replica is asked again when its substitute fails", 19_887_346),
     // A raise of the replication factor was committed late, and the administrator waited forever for a drain.
     ("the administrator makes room for a drain", 443_973_125),
+    // The simulator left the leader room for one command, and did not take the other's timeout for a full buffer.
+    ("a command that finds the leader's queue full succeeds alone", 811_646_603),
 ];
