@@ -104,6 +104,8 @@ pub fn released(commit: &str, variable: &str) -> Result<PathBuf> {
     let mut cargo = workspace::cargo();
     cargo
         .env("CARGO_INCREMENTAL", "0")
+        // CI lints while it compiles, and released code cannot follow newer lints.
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .args(["install", "--quiet", "--debug", "--locked", "--root"])
         .arg(&home);
     must(cargo.arg("--path").arg(source.join("server")).arg("--target-dir").arg(source.join("target")))?;
