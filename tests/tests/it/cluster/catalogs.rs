@@ -106,6 +106,35 @@ fn await_catalogs(client: &Client) {
     });
 }
 
+/// Returns the time range and the number of samples of each block of samples on a node, sorted.
+fn layout(client: &Client) -> Vec<[i64; 3]> {
+    let answer = client.get("/api/v1/status/tsdb/blocks").unwrap();
+    let answer: Value = serde_json::from_str(&answer.body).unwrap();
+    let describe = |block: &Value| {
+        let fields = [&block["minTime"], &block["maxTime"], &block["stats"]["numSamples"]];
+        fields.map(|field| field.as_i64().unwrap())
+    };
+
+    // The rows of summaries lie far in the future.
+    let blocks = answer["data"]["blocks"].as_array().unwrap().iter().map(describe);
+    let mut blocks = Vec::from_iter(blocks.filter(|[min_ms, ..]| *min_ms < now_ms()));
+    blocks.sort_unstable();
+    blocks
+}
+
+/// Makes every node do its scheduled flush for the time `until_s`, so that older samples stay in memory until a drain.
+///
+/// A list includes a series whose samples in one block surround the range, so only nodes with equal blocks answer alike.
+fn pass_scheduled_flush(clients: &[Client], until_s: i64) {
+    let sample = |time_s: i64| format!("flush 1 {}\n", 1_000 * time_s);
+    let text = sample(until_s - HOUR_S) + &sample(until_s + 60);
+    send(&clients[0], "POST", "/api/v1/import/prometheus?consistency=all", &text);
+
+    for client in clients {
+        until("the flush", BOUND, || layout(client).pop().ok_or_else(|| "no block".to_owned()));
+    }
+}
+
 #[test]
 #[ignore = "needs the previous release"]
 fn answers_equal_those_of_the_previous_release() {
@@ -120,6 +149,7 @@ fn answers_equal_those_of_the_previous_release() {
     send(&clients[0], "POST", "/api/v1/admin/namespaces", &settings.to_string());
     await_settings(&clients, "summarized", |own| !own.is_null());
     let start_s = now_ms() / 1_000 / (24 * HOUR_S) * (24 * HOUR_S) - 8 * 24 * HOUR_S;
+    pass_scheduled_flush(&clients, start_s + (HOURS + 1) * HOUR_S);
     for namespace in NAMESPACES {
         let text = String::from_iter((0..HOURS).map(|hour| scrape(start_s, hour)));
         send(&clients[0].in_namespace(namespace), "POST", "/api/v1/import/prometheus?consistency=all", &text);
@@ -129,6 +159,9 @@ fn answers_equal_those_of_the_previous_release() {
     for (number, client) in clients.iter().enumerate() {
         client.drain();
         restart(&mut cluster, number, &[], |node| if number == 2 { node.run(None) } else { node });
+    }
+    for client in &clients[1..] {
+        assert_eq!(layout(client), layout(&clients[0]), "the nodes must have equal blocks");
     }
     await_catalogs(&clients[2]);
     compare(&clients, &mut random, start_s);
