@@ -2,7 +2,7 @@
 name: sarsen
 
 x-node: &node
-  image: sarsen:0.4.0
+  image: sarsen:0.5.0
   restart: unless-stopped
   # Longer than shutdown_timeout, so that running requests can finish.
   stop_grace_period: 1m

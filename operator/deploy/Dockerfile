@@ -1,7 +1,7 @@
 # Builds both images and the kubectl plugin. Run from the root of the repository:
 #
-#   docker build -f operator/deploy/Dockerfile --target sarsen          -t sarsen:0.4.0 .
-#   docker build -f operator/deploy/Dockerfile --target sarsen-operator -t sarsen-operator:0.4.0 .
+#   docker build -f operator/deploy/Dockerfile --target sarsen          -t sarsen:0.5.0 .
+#   docker build -f operator/deploy/Dockerfile --target sarsen-operator -t sarsen-operator:0.5.0 .
 #   docker build -f operator/deploy/Dockerfile --target kubectl-sarsen  --output ~/.local/bin .
 #
 # The images hold only static binaries, run as an unprivileged user, and work with a read-only root file system.

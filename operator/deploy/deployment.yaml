@@ -53,7 +53,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: sarsen-operator:0.4.0
+        image: sarsen-operator:0.5.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:

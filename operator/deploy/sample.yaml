@@ -8,7 +8,7 @@ metadata:
   name: metrics
   namespace: sarsen
 spec:
-  image: sarsen:0.4.0
+  image: sarsen:0.5.0
   replicationFactor: 3
   # This cannot be changed later. Plan for at most 100,000 series in each: 256 for 25 million series, 1024 for 100 million.
   shards: 64

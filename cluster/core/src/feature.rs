@@ -43,6 +43,7 @@ impl Feature {
             Feature::ImportsDuringBackups | Feature::Gaps => 7,
             // Released in 0.4.0.
             Feature::RepairSums => 8,
+            // Released in 0.5.0.
             Feature::Cold => 9,
         }
     }

@@ -4,7 +4,7 @@ fullnameOverride: ""
 # Labels for every object.
 commonLabels: {}
 
-# The operator's image. A string such as registry.example/sarsen-operator:0.4.0 works too.
+# The operator's image. A string such as registry.example/sarsen-operator:0.5.0 works too.
 image:
   registry: ""
   repository: sarsen-operator
