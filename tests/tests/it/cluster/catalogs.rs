@@ -108,8 +108,7 @@ fn await_catalogs(client: &Client) {
 
 /// Returns the time range and the number of samples of each block of samples on a node, sorted.
 fn layout(client: &Client) -> Vec<[i64; 3]> {
-    let answer = client.get("/api/v1/status/tsdb/blocks").unwrap();
-    let answer: Value = serde_json::from_str(&answer.body).unwrap();
+    let answer = client.get("/api/v1/status/tsdb/blocks").unwrap().json();
     let describe = |block: &Value| {
         let fields = [&block["minTime"], &block["maxTime"], &block["stats"]["numSamples"]];
         fields.map(|field| field.as_i64().unwrap())
